@@ -77,9 +77,7 @@ impl Report {
         }
         if !preview.changes.is_empty() {
             lines.extend(
-                preview
-                    .steps
-                    .is_empty()
+                (preview.steps.is_empty() && preview.point_of_no_return.is_none())
                     .then(|| "No member restarts or moves to new volumes.".to_owned()),
             );
             let fallback = if preview.warnings.is_empty() {

@@ -329,11 +329,12 @@ fn backup_request(
         inherits_backups: facts
             .store_access
             .has_restore_grant(store, facts.store_access.namespace),
-        is_restored: database
-            .status
-            .as_ref()
-            .and_then(|it| it.backup.as_ref())
-            .is_some_and(|it| it.restored.is_some()),
+        is_restored: crate::records::origin::completed_switch(database).is_some()
+            || database
+                .status
+                .as_ref()
+                .and_then(|it| it.backup.as_ref())
+                .is_some_and(|it| it.restored.is_some()),
         segment_names: manifest
             .backup
             .as_ref()

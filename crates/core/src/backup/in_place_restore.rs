@@ -388,7 +388,10 @@ fn staging_spec(subject: Subject<'_>, target: &DatabaseSpec) -> DatabaseSpec {
 fn upgrade_spec(subject: Subject<'_>, version: &str) -> DatabaseSpec {
     let database = subject.database();
     let accepted = (database.status.as_ref()).and_then(|it| it.accepted_spec.as_deref());
-    DatabaseSpec {
+    // A live import needs the default durability, which two members cannot provide. The target's
+    // own values apply again after the switch.
+    let mut spec = DatabaseSpec {
+        durability: None,
         version: Some(version.to_owned()),
         import_from: Some(Box::new(ImportFrom {
             database_name: Some(database.name_any()),
@@ -396,7 +399,11 @@ fn upgrade_spec(subject: Subject<'_>, version: &str) -> DatabaseSpec {
             ..ImportFrom::default()
         })),
         ..staging_spec(subject, accepted.unwrap_or(&database.spec))
+    };
+    if let Some(data) = preflight::data_component(subject.desired).filter(|it| it.members == 2) {
+        spec.component_or_insert(&data.declared.name).members = Some(3);
     }
+    spec
 }
 
 /// Announces a staging Database in its target's status, and then creates it unless one exists.

@@ -10,7 +10,7 @@ use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::{belongs_to, label};
 use crate::planning::desired::{Desired, DesiredComponent};
 
-fn data_component(desired: &Desired) -> Option<&DesiredComponent> {
+pub(super) fn data_component(desired: &Desired) -> Option<&DesiredComponent> {
     let mut components = desired.components.iter();
     components.find(|it| it.declared.name == desired.manifest.bound_component())
 }

@@ -476,7 +476,13 @@ pub(super) fn chosen(
         .ok_or_else(|| refused("the snapshot is not complete and cannot be restored yet"))?
         .0;
     let cut_by = snapshot.cut_by().unwrap_or(moment);
-    let (min_size, sizes) = (size(snapshot), desired.components.iter());
+    let (min_size, sizes) = (
+        size(snapshot),
+        desired
+            .components
+            .iter()
+            .filter(|it| !it.declared.stateless),
+    );
     let why = if content.engine != desired.manifest.engine {
         format!(
             "the snapshot was taken from engine {}, but this Database uses {}",

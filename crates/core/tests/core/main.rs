@@ -33,6 +33,7 @@ mod outages;
 mod planning;
 mod platform;
 mod pods;
+mod proxies;
 mod recovering;
 mod refusals;
 mod resizing;

@@ -164,5 +164,6 @@ fn two_voter_component<'a>(draft: &'a Draft<'_>) -> Option<&'a ComponentDraft<'a
         .parts
         .iter()
         .filter(bootstraps)
+        .filter(|part| part.component.proxy.is_none())
         .find(|part| part.members.value == 2)
 }

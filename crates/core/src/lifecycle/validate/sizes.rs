@@ -176,6 +176,7 @@ pub(super) fn growth_is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let largest = draft
         .parts
         .iter()
+        .filter(|part| !part.component.stateless)
         .filter_map(|part| part.storage.value.parsed)
         .max()
         .unwrap_or(0);

@@ -1,0 +1,28 @@
+//! Proxy components (ADR 65).
+
+use backlot_core::lifecycle::validate;
+use backlot_standard::manifest::DurabilityLevel;
+use serde_json::json;
+
+use crate::world::{Shape, World, from};
+
+#[test]
+fn proxies_share_neither_votes_nor_settings_with_the_data_members() {
+    let mut image = Shape::Elected.image();
+    image.manifest.components.push(from(json!({
+        "name": "pooler", "stateless": true, "members": {"min": 0}, "proxy": {"bindingKeys": []},
+    })));
+    let setting = from(json!({"type": "integer", "apply": "live"}));
+    image.manifest.config.insert("pooler.size".into(), setting);
+    let spec = json!({
+        "members": 3, "components": [{"name": "pooler", "members": 2}],
+        "config": {"pooler.size": 1, "live-limit": 1},
+    });
+    let desired = validate::check(&World::of(image, spec).snapshot()).unwrap();
+    assert_eq!(desired.durability, Some(DurabilityLevel::Quorum));
+    let keys = [0, 1].map(|index| json!(desired.components[index].config));
+    assert_eq!(
+        keys,
+        [json!({"live-limit": "1"}), json!({"pooler.size": "1"})]
+    );
+}
