@@ -363,9 +363,15 @@ fn has_health_changed(
 }
 
 /// Removes the output of operations from a member's status, because it can be large. Keeps only
-/// [`RETAINED_OUTPUT_KEY`], which the operator needs.
+/// [`RETAINED_OUTPUT_KEY`] and the latest upgrade plan, which the operator needs.
 fn strip_output(mut report: MemberStatus) -> MemberStatus {
-    for operation in &mut report.operations {
+    let plan = backlot_standard::verb::Verb::UpgradePlan.name();
+    let latest_plan = report
+        .operations
+        .iter()
+        .rposition(|it| it.id.ends_with(plan));
+    let operations = report.operations.iter_mut().enumerate();
+    for (_, operation) in operations.filter(|(index, _)| Some(*index) != latest_plan) {
         let output = operation.result.output.take();
         let read =
             output.and_then(|mut output| output.get_mut(RETAINED_OUTPUT_KEY).map(Value::take));
@@ -464,6 +470,9 @@ mod tests {
             .result
             .output;
         assert_eq!(kept, Some(json!({"engineId": "7"})));
+        let mut planned = report(1, 100);
+        planned.operations[0].id = "upgrade/orders-0/upgrade-plan".into();
+        assert_eq!(strip_output(planned.clone()), planned);
     }
 
     fn access(address: &str) -> Access {
