@@ -365,7 +365,7 @@ fn has_health_changed(
 /// Removes the output of operations from a member's status, because it can be large. Keeps only
 /// [`RETAINED_OUTPUT_KEY`] and the latest upgrade plan, which the operator needs.
 fn strip_output(mut report: MemberStatus) -> MemberStatus {
-    let plan = backlot_standard::verb::Verb::UpgradePlan.name();
+    let plan = Verb::UpgradePlan.name();
     let latest_plan = report
         .operations
         .iter()
