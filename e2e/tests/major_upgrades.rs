@@ -9,7 +9,7 @@ use backlot_e2e::profile::Profile;
 use backlot_e2e::store;
 use serde_json::{Value, json};
 
-/// Adds and removes an object that no upgrade can keep.
+/// Adds and removes an object named `callbacks` that no upgrade can keep.
 const BLOCKER: &str = "upgrade-blocker";
 
 fn for_each_type(name: &str, scenario: fn(&Fixture, &Pooled) -> Result<()>) -> Result<()> {
@@ -20,9 +20,7 @@ fn for_each_type(name: &str, scenario: fn(&Fixture, &Pooled) -> Result<()>) -> R
         };
         profile.storage = Some("1Gi".to_owned());
         let class = fixture.class_with_two_versions(&profile)?;
-        let backup =
-            json!({"storeName": store::create(&fixture.kubectl)?, "schedule": "0 0 1 1 *"});
-        let spec = json!({"className": class, "version": "old", "backup": backup});
+        let spec = json!({"className": class, "version": "old"});
         let pooled = Pooled::create(&fixture, &profile, "shop", &spec)?;
         pooled.0.write(1, 100)?;
         pooled.script("pooled", "prepare")?;
@@ -95,6 +93,12 @@ fn restore_both(pooled: &Pooled, before: &str) -> Result<()> {
 }
 
 fn back_up(pooled: &Pooled) -> Result<String> {
+    let store = store::create(&pooled.0.kubectl)?;
+    pooled
+        .0
+        .edit(&json!({"backup": {"storeName": store, "schedule": "0 0 1 1 *"}}))?;
+    pooled.0.wait_true("Protected")?;
+    pooled.command("wait")?;
     pooled.command("backup")?;
     pooled.0.kubectl.run(&[
         "get",
@@ -111,7 +115,7 @@ fn the_data_is_converted_in_place() -> Result<()> {
         pooled.script(BLOCKER, "add")?;
         pooled.0.edit(&json!({"version": "new"}))?;
         wait_for_summary(pooled, "UpgradeBlocked")?;
-        ensure!(pooled.command("plan")?.contains("BLOCKED"));
+        ensure!(pooled.command("plan")?.contains("callbacks"));
         pooled.script(BLOCKER, "remove")?;
         approve_under_load(pooled, "offline upgrade")?;
         restore_both(pooled, &backup)
@@ -132,13 +136,15 @@ fn blue_green_keeps_the_service_and_the_credentials() -> Result<()> {
                 Ok(staged.is_empty().then_some(()))
             })
         };
-        let (before, backup) = (access()?, back_up(pooled)?);
+        let before = access()?;
         let request = json!({"version": "new", "changes": {"upgradeStrategy": "BlueGreen"}});
+        // The first attempt has no backups, and is cancelled.
         pooled.0.edit(&request)?;
         wait_for_summary(pooled, "WaitingForApproval")?;
         pooled.0.edit(&json!({"version": "old"}))?;
         wait_for_cleanup()?;
 
+        let backup = back_up(pooled)?;
         pooled.0.edit(&request)?;
         approve_under_load(pooled, "blue/green upgrade")?;
         ensure!(access()? == before, "the connection details have changed");

@@ -12,6 +12,7 @@ use backlot_api::import::{ImportFrom, ImportMode};
 use backlot_api::labels::{self, CLUSTER_UID};
 use backlot_api::operation::Restore;
 use backlot_api::protection::{InPlace, ProtectionStatus};
+use backlot_api::upgrade::{BlueGreen, UpgradeStrategy};
 use backlot_api::{Database, DatabaseOperation, DatabaseSpec};
 use kube::{Resource as _, ResourceExt as _};
 
@@ -104,17 +105,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Option<Subject<'_>>, step: &mu
         let upgrade = staging::blue_green(subject.database()).filter(|_| active.is_none());
         let needed = active.and_then(|it| it.metadata.uid.as_deref());
         clean_up(subject, needed.or(upgrade.map(|it| &*it.id)), step);
-        if let Some(target) = validate::blue_green_target(subject.snapshot) {
-            step.requeue_after = Some(REQUEUE_BUSY);
-            if let Some(upgrade) = upgrade {
-                create(
-                    subject,
-                    &upgrade.id,
-                    upgrade_spec(subject, &target.class_version),
-                    step,
-                );
-            }
-        }
+        stage_upgrade(subject, upgrade, step);
     }
     // Only one write of the status can succeed. A running backup continues meanwhile.
     let writes_status = step
@@ -382,6 +373,24 @@ fn staging_spec(subject: Subject<'_>, target: &DatabaseSpec) -> DatabaseSpec {
         );
     }
     spec
+}
+
+/// Creates the staging Database of a blue/green upgrade.
+fn stage_upgrade(subject: Subject<'_>, upgrade: Option<&BlueGreen>, step: &mut Step) {
+    let spec = &subject.database().spec;
+    // The status write that starts the upgrade does not wake this controller.
+    if spec.changes.upgrade_strategy == Some(UpgradeStrategy::BlueGreen)
+        && spec
+            .version
+            .iter()
+            .any(|it| *it != subject.desired.class_version)
+    {
+        step.requeue_after = Some(REQUEUE_BUSY);
+    }
+    if let Some((upgrade, target)) = upgrade.zip(validate::blue_green_target(subject.snapshot)) {
+        let spec = upgrade_spec(subject, &target.class_version);
+        create(subject, &upgrade.id, spec, step);
+    }
 }
 
 /// The spec of a blue/green upgrade's staging Database.

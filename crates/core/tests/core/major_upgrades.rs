@@ -89,6 +89,13 @@ fn a_conversion_needs_a_recent_verified_backup_and_an_approval() {
 }
 
 #[test]
+fn asynchronous_followers_block_a_conversion() {
+    let mut world = approved();
+    world.edit(json!({"durability": "Async"}));
+    expect(&mut world, "UpgradeBlocked: with Async", "1.2");
+}
+
+#[test]
 fn findings_after_the_approval_stop_no_member() {
     let mut world = approved();
     world.engine.upgrade_check = from(json!({"blockers": ["a column"]}));

@@ -15,6 +15,7 @@ use backlot_api::upgrade::ConversionPhase::{
 use backlot_api::upgrade::{Conversion, ConversionPhase};
 use backlot_standard::backup::LogState;
 use backlot_standard::changes::{UpgradePlanOutput, release_line};
+use backlot_standard::manifest::DurabilityLevel;
 use backlot_standard::operation::{OperationAction, OperationReport, OperationState};
 use backlot_standard::request::CallReason;
 use backlot_standard::result::Exit;
@@ -64,6 +65,12 @@ pub(super) fn advance_online(
     };
     if converter.all_run(&converter.upgrade.to) {
         converter.set_irreversible(true);
+        if converter.upgrade.executor.is_none() {
+            converter
+                .plan
+                .events
+                .push(point_of_no_return_event(converter.upgrade));
+        }
         return Progress::Settled;
     }
     let activity = match converter.state.phase {
@@ -240,11 +247,9 @@ impl<'a> Converter<'a> {
             self.upgrade.from, desired.manifest.version
         )];
         (pending.blockers, pending.warnings) = (check.blockers, check.warnings);
-        let mut logs = snapshot.agents.values().filter_map(|it| it.known()?.log);
-        if logs.any(|it| matches!(it.state, LogState::Behind(_))) {
-            let why = "the log archive is behind. See the condition Protected";
-            pending.blockers.push(why.to_owned());
-        }
+        pending
+            .blockers
+            .extend(data_loss_risk(self.group).map(str::to_owned));
         let obstacle = if pending.blockers.is_empty()
             && gates::lacks_verified_backup(snapshot, &desired.policy)
         {
@@ -332,9 +337,6 @@ impl<'a> Converter<'a> {
         let is_alone = self.group.record.members.len() == 1;
         match self.call(&member, Verb::UpgradeData) {
             Some(report) if report.state == OperationState::Done => {
-                self.plan
-                    .events
-                    .push(point_of_no_return_event(self.upgrade));
                 self.enter(Starting);
             }
             // Without a follower to copy from, only another call repairs partly converted data.
@@ -395,6 +397,24 @@ impl<'a> Converter<'a> {
             Reason::Upgrading,
             "waiting for the members to copy the leader's data",
         )
+    }
+}
+
+/// Returns why a conversion could lose acknowledged writes now, and the remedy.
+fn data_loss_risk(group: &Group<'_>) -> Option<&'static str> {
+    let mut logs = group
+        .snapshot
+        .agents
+        .values()
+        .filter_map(|it| it.known()?.log);
+    if group.desired.durability == Some(DurabilityLevel::Async) && group.record.members.len() > 1 {
+        Some(
+            "with Async durability, a failover before the followers are rebuilt would lose all \
+             writes since the conversion. Use three members with Quorum during the upgrade",
+        )
+    } else {
+        logs.any(|it| matches!(it.state, LogState::Behind(_)))
+            .then_some("the log archive is behind. See the condition Protected")
     }
 }
 
