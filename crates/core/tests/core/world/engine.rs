@@ -266,9 +266,9 @@ impl World {
                         .is_none_or(|it| it.link.role.accepts_writes()),
                 term: Some(term),
                 position: self
-                    .image
-                    .verbs
-                    .contains(&Verb::UpgradeData)
+                    .images
+                    .values()
+                    .any(|it| it.verbs.contains(&Verb::UpgradeData))
                     .then(|| super::from(serde_json::json!({"offset": 1, "history": "1"}))),
             },
         }
