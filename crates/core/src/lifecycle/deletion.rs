@@ -16,9 +16,9 @@ use crate::lifecycle::volumes;
 use crate::model::pods;
 use crate::model::reason::{counted, working};
 use crate::model::snapshot::{Snapshot, belongs_to};
-use crate::network::proxies;
 use crate::planning::build::Kind;
 use crate::planning::plan::{Plan, Target, Write};
+use crate::records::old_proxies;
 
 /// Plans one reconcile for a Database that is being deleted.
 pub(crate) fn plan(snapshot: &Snapshot) -> Plan {
@@ -137,7 +137,7 @@ pub(crate) fn stop_pods(
 ) -> Option<String> {
     let pods = snapshot.objects.pods.iter();
     let pods = pods.filter(|pod| {
-        belongs_to(*pod, cluster_uid) && proxies::drains_until(snapshot, pod).is_none()
+        belongs_to(*pod, cluster_uid) && old_proxies::drains_until(snapshot, pod).is_none()
     });
     let overdue = pods
         .clone()

@@ -20,7 +20,7 @@ use crate::lifecycle::{unreplicated, volumes};
 use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::model::{names, pods};
-use crate::network::{exposure, proxies};
+use crate::network::exposure;
 use crate::planning::build::{self, Kind};
 use crate::planning::cluster::Group;
 use crate::planning::desired::{Desired, DesiredComponent};
@@ -30,7 +30,7 @@ use crate::records::import_record::ImportRecord;
 use crate::records::keyring::Keyring;
 use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
-use crate::records::{origin, staging};
+use crate::records::{old_proxies, origin, staging};
 use crate::security::credentials::{self, Record};
 
 /// Minimum age of a pod that is replaced for its IP address. The conflict often ends by itself, and
@@ -200,7 +200,7 @@ pub(crate) fn common(
     exposure::services(snapshot, desired, next, plan);
     let mut policy = build::network_policy(desired, &snapshot.operator);
     let selector = &mut policy.body["spec"]["podSelector"];
-    if let Some(previous) = proxies::draining_cluster(snapshot) {
+    if let Some(previous) = old_proxies::draining_cluster(snapshot) {
         let both = json!({"key": labels::CLUSTER_UID, "operator": "In", "values": [previous, desired.cluster_uid]});
         *selector = json!({"matchLabels": null, "matchExpressions": [both]});
     } else if origin::in_place(&snapshot.database).is_some() {
@@ -575,7 +575,7 @@ pub(crate) fn delete_stray_pods(
         belongs_to(*pod, &desired.cluster_uid) || staging::is_superseded(snapshot, *pod)
     });
     for pod in ours.filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
-        if let Some(end) = proxies::drains_until(snapshot, pod) {
+        if let Some(end) = old_proxies::drains_until(snapshot, pod) {
             plan.requeue_at(end);
         } else if !is_known(&pod.name_any()) {
             plan.writes.push(Write::Delete {

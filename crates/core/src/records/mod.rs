@@ -10,3 +10,4 @@ pub mod receipt;
 pub mod staging;
 
 pub(crate) mod bootstrap_record;
+pub(crate) mod old_proxies;

@@ -42,18 +42,6 @@ const MAX_CALLS: u32 = 10;
 /// Maximum number of blockers, and of warnings, in the status.
 const MAX_FINDINGS: usize = 20;
 
-pub(super) fn begin(group: &Group<'_>) -> Conversion {
-    Conversion {
-        phase: Planning,
-        start_time: group.snapshot.now.into(),
-        attempt: 0,
-        member: String::new(),
-        check: None,
-        failure: None,
-        unreachable_since: None,
-    }
-}
-
 /// Advances the phases that need healthy members. Returns `Settled` if no data is left to convert.
 pub(super) fn advance_online(
     group: &Group<'_>,

@@ -67,7 +67,8 @@ const MEMBERSHIP: &[Stage] = &[
 const DISRUPTIONS: &[Stage] = &[resizing::resize, restarting::restart];
 /// Planning steps that run last, once no replication group has membership changes, resizes or
 /// restarts left.
-const LAST: &[Stage] = &[upgrading::finish];
+const LAST: &[Stage] =
+    &[|group, next, plan| upgrading::finish(group, next, plan, converting::advance_online)];
 
 /// Plans the next step for every group. At most one group of an engine cluster changes its
 /// membership at a time, and a change in progress takes precedence.

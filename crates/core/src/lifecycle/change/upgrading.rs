@@ -6,6 +6,7 @@
 use backlot_api::Reason;
 use backlot_api::database::{GroupStatus, MemberRecord, PendingPlan, UpgradeRecord};
 use backlot_api::labels;
+use backlot_api::upgrade::{Conversion, ConversionPhase};
 use backlot_standard::changes::{PointOfNoReturn, Strategy, UpgradeRange, release_line};
 use backlot_standard::operation::{OperationAction, OperationState};
 use backlot_standard::request::{CallReason, MemberState};
@@ -13,7 +14,7 @@ use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::json;
 
-use super::{Progress, converting, failure_message, progress_suffix};
+use super::{Progress, Stage, failure_message, progress_suffix};
 use crate::model::reason::{Activity, paused, stuck, working};
 use crate::model::snapshot::{Snapshot, label};
 use crate::model::{gates, pods};
@@ -73,7 +74,7 @@ pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], pla
                 executor: None,
                 conversion: range
                     .filter(|it| it.strategy == Strategy::Offline)
-                    .map(|_| Box::new(converting::begin(group))),
+                    .map(|_| Box::new(new_conversion(group))),
             });
             let message = format!(
                 "upgrading members from {from} to {}, one at a time",
@@ -97,6 +98,18 @@ pub(crate) fn record_upgrade(groups: &[Group<'_>], next: &mut [GroupStatus], pla
                 .point_of_no_return_passed
                 .then(|| point_of_no_return_event(upgrade)),
         );
+    }
+}
+
+fn new_conversion(group: &Group<'_>) -> Conversion {
+    Conversion {
+        phase: ConversionPhase::Planning,
+        start_time: group.snapshot.now.into(),
+        attempt: 0,
+        member: String::new(),
+        check: None,
+        failure: None,
+        unreachable_since: None,
     }
 }
 
@@ -179,8 +192,13 @@ pub(super) fn point_of_no_return_event(upgrade: &UpgradeRecord) -> Event {
 }
 
 /// Completes an upgrade once all members run the desired version. Called only when no group has
-/// other work.
-pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -> Progress {
+/// other work. `convert` runs before the last step.
+pub(super) fn finish(
+    group: &Group<'_>,
+    next: &mut GroupStatus,
+    plan: &mut Plan,
+    convert: Stage,
+) -> Progress {
     let Some(upgrade) = group.record.upgrade.as_ref() else {
         return Progress::Settled;
     };
@@ -200,7 +218,7 @@ pub(super) fn finish(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         return Progress::Busy;
     }
     let is_reverted = release_line(to) == release_line(&upgrade.from);
-    if !is_reverted && converting::advance_online(group, next, plan) == Progress::Busy {
+    if !is_reverted && convert(group, next, plan) == Progress::Busy {
         return Progress::Busy;
     }
     if !is_reverted

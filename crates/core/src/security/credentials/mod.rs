@@ -118,7 +118,7 @@ impl Rotation<'_> {
         let database = &self.snapshot.database;
         // Both clusters of an in-place restore must keep the same passwords.
         staging::is_announced(database)
-            || crate::network::proxies::draining_cluster(self.snapshot).is_some()
+            || crate::records::old_proxies::draining_cluster(self.snapshot).is_some()
             || staging::target(database).is_some()
             || self.is_bootstrapped() && origin::is_closed(self.snapshot, &self.desired.manifest)
     }
