@@ -339,7 +339,7 @@ impl<'a> Converter<'a> {
             }
             Some(report) => self.give_up(truncate(&failure_message(report))),
             None if !is_alone && self.is_member_lost() => {
-                self.give_up(format!("{member} became unavailable"))
+                self.give_up(format!("{member} became unavailable"));
             }
             None => {}
         }
