@@ -256,7 +256,7 @@ impl Source {
         self.run("stop")?;
         std::thread::scope(|scope| {
             let command = scope.spawn(|| cut_over("cutover --writes-stopped"));
-            kill_in("Finalizing Opening CleaningUp Completed")?;
+            kill_in("Finalizing")?;
             kill_in("Opening CleaningUp Completed")?;
             command.join().ok().context("the cutover panicked")?
         })
