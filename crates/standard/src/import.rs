@@ -25,6 +25,10 @@ pub struct ImportSupport {
     /// The settings that a Database with this image needs as the source of a live import.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub source_config: BTreeMap<String, String>,
+    /// The live settings that a blue/green upgrade applies to the old members until it ends. They
+    /// must not let the binding's user read more than it already can.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blue_green_config: BTreeMap<String, String>,
     /// The live setting that disconnects all clients except those at its comma-separated IP
     /// addresses. Blue/green upgrades require it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

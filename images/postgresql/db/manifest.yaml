@@ -101,7 +101,7 @@ links:
   instead:
     Peer: "PostgreSQL supports only one primary. Use a Mirror link and switch over when needed"
 import: {modes: [Live, Offline], lagUnit: bytes, sourceConfig: {logical_replication: "true"},
-         fenceSetting: allowed_clients}
+         blueGreenConfig: {blue_green_source: "true"}, fenceSetting: allowed_clients}
 upgrade:
   ranges:
     - {from: "17", strategy: offline, pointOfNoReturn: upgradeStep,
@@ -162,6 +162,8 @@ config:
     description: Let the role app bypass row-level security}
   app_role.createdb: {type: boolean, apply: live, default: false,
     description: Let the role app create databases}
+  blue_green_source: {type: boolean, apply: live, default: false,
+    description: "Set by a blue/green upgrade: lets the new members stream the changes"}
   effective_cache_size: {type: native, apply: live, default: 5/8 of memory,
     description: "The planner's estimate of the available disk cache"}
   encoding: {type: native, apply: immutable, default: UTF8, description: Default character set}

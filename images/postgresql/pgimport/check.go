@@ -240,8 +240,11 @@ func (im *importer) checkStreaming(out *output) error {
 	}
 	out.ManualCleanup = strings.Join(cleanup, "; ") + ";"
 	// Managed services grant replication through their own roles, so only a login proves it.
-	conn, err := pgconn.Connect(ctx, sourceConninfo()+" replication=database")
-	if err != nil {
+	conn, err := pgconn.Connect(ctx, replicationConninfo()+" replication=database")
+	if err != nil && replacesSource() {
+		return fmt.Errorf("The old members do not allow replication yet. If this lasts, update them "+
+			"to the latest image of their version before the upgrade: %w", err)
+	} else if err != nil {
 		return fmt.Errorf("The source's user cannot replicate. Give it the REPLICATION attribute, "+
 			"or the provider's replication role. For a Database, set logical_replication to true "+
 			"in its spec.config: %w", err)

@@ -143,7 +143,10 @@ func (im *importer) sourceCleanup() ([]string, error) {
 func (im *importer) cleanSource() error {
 	statements, err := im.sourceCleanup()
 	if err == nil {
-		err = im.source.execEach(statements...)
+		err = manageSlots(statements[0])
+	}
+	if err == nil {
+		err = im.source.exec(statements[1])
 	}
 	if err != nil {
 		return fmt.Errorf("cannot remove the source's replication slot and publication: %w", err)

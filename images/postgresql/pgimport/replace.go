@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -15,6 +14,10 @@ import (
 )
 
 func replacesSource() bool { return param("REPLACES_SOURCE") == "true" }
+
+// The source's setting blue_green_source lets this role read the tables. The role app is not given
+// REPLICATION, because that would let the application copy all files.
+const replicationRole = "replication"
 
 const dropOrUpgradeInPlace = ". Remove them, or upgrade in place"
 
@@ -70,9 +73,10 @@ const rolesQuery = `select concat_ws(' ', 'role', rolname, case when rolsuper th
 		case when rolreplication and rolname <> 'app' then 'REPLICATION' end,
 		'CONNECTION LIMIT ' || nullif(rolconnlimit, -1),
 		'VALID UNTIL ' || nullif(rolvaliduntil, 'infinity'))
-	from pg_roles where oid >= 16384
+	from pg_roles where oid >= 16384 and rolname <> 'replication'
 	union all select format('membership of %s in %s', member::regrole, roleid::regrole)
 		from pg_auth_members where member >= 16384
+			and (member::regrole::text, roleid::regrole::text) <> ('replication', 'app')
 	union all select format('privilege of %s on the parameter %s', grantee::regrole, parname)
 		from pg_parameter_acl, aclexplode(paracl)
 		where grantee <> grantor and ($1 or parname <> 'session_replication_role')`
@@ -113,8 +117,7 @@ func (im *importer) findLosses() ([]string, error) {
 	losses, err := applyRules(im.source, lossBlockers, nil)
 	theirs, sourceErr := column[string](im.source, rolesQuery, true)
 	ours, ownErr := column[string](im.admin, rolesQuery, false)
-	password, secretErr := os.ReadFile(os.Getenv("DB_SECRETS") + "/replication/current")
-	if err = errors.Join(err, sourceErr, ownErr, secretErr); err != nil {
+	if err = errors.Join(err, sourceErr, ownErr); err != nil {
 		return nil, err
 	}
 	missing := slices.DeleteFunc(theirs, func(it string) bool { return slices.Contains(ours, it) })
@@ -123,8 +126,7 @@ func (im *importer) findLosses() ([]string, error) {
 			"creates them: "+summarize(missing)+dropOrUpgradeInPlace)
 	}
 	// The role app can neither connect to this database nor read password hashes.
-	shared, err := connect(sourceConninfo() + " dbname=postgres user=replication password=" +
-		string(password))
+	shared, err := connect(replicationConninfo() + " dbname=postgres")
 	defer shared.close()
 	if err != nil {
 		return nil, fmt.Errorf("cannot connect to the source's database postgres: %w", err)

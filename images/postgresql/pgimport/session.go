@@ -51,12 +51,24 @@ func connect(conninfo string) (session, error) {
 	return s, s.exec(sessionSettings)
 }
 
-func connectSource() (session, error) {
+func connectSource() (session, error) { return connectSourceAs(sourceConninfo()) }
+
+// manageSlots runs statements at the source that need the attribute REPLICATION.
+func manageSlots(statements ...string) error {
+	s, err := connectSourceAs(replicationConninfo())
+	defer s.close()
+	if err != nil {
+		return err
+	}
+	return s.execEach(statements...)
+}
+
+func connectSourceAs(conninfo string) (session, error) {
 	// This server's socket needs no password.
 	if host := param("HOST"); host == "" || strings.ContainsAny(host, "/@,") {
 		return session{}, refuse("the source's host must be one DNS name or IP address")
 	}
-	s, err := connect(sourceConninfo())
+	s, err := connect(conninfo)
 	if err != nil {
 		return s, fmt.Errorf("cannot connect to the source. Check the user's privileges and "+
 			"the Secret, including its keys sslmode and ca.crt: %w", err)
@@ -114,10 +126,20 @@ func hasCode(err error, sqlState string) bool {
 	return errors.As(err, &server) && server.Code == sqlState
 }
 
-// sourceConninfo has only options that libpq and pgx both know, and no password.
-func sourceConninfo() string {
+func sourceConninfo() string { return conninfoAs(param("USERNAME")) }
+
+// replicationConninfo is the login of the subscription, and the owner of its slots.
+func replicationConninfo() string {
+	if replacesSource() {
+		return conninfoAs(replicationRole)
+	}
+	return sourceConninfo()
+}
+
+// conninfoAs has only options that libpq and pgx both know, and no password.
+func conninfoAs(user string) string {
 	options := [][2]string{
-		{"host", param("HOST")}, {"port", param("PORT")}, {"user", param("USERNAME")},
+		{"host", param("HOST")}, {"port", param("PORT")}, {"user", user},
 		{"dbname", param("DATABASE")}, {"sslmode", param("SSL_MODE")},
 		{"passfile", credentials + "/passfile"}, {"application_name", staging},
 		{"connect_timeout", "10"},
@@ -135,8 +157,19 @@ func sourceConninfo() string {
 	return strings.Join(pairs, " ")
 }
 
+func passfileLine(user, secret string) (string, error) {
+	password, err := os.ReadFile(os.Getenv("DB_SECRETS") + "/" + secret)
+	escaper := strings.NewReplacer(`\`, `\\`, `:`, `\:`)
+	return "*:*:*:" + user + ":" + escaper.Replace(string(password)), err
+}
+
 func writeCredentials() error {
-	password, err := os.ReadFile(os.Getenv("DB_SECRETS") + "/import/password")
+	passfile, err := passfileLine("*", "import/password")
+	if err == nil && replacesSource() {
+		var first string
+		first, err = passfileLine(replicationRole, "replication/current")
+		passfile = first + "\n" + passfile
+	}
 	if err != nil {
 		return err
 	}
@@ -144,7 +177,6 @@ func writeCredentials() error {
 	if errors.Is(err, os.ErrNotExist) {
 		authorities, err = os.ReadFile("/etc/ssl/certs/ca-certificates.crt")
 	}
-	passfile := "*:*:*:*:" + strings.NewReplacer(`\`, `\\`, `:`, `\:`).Replace(string(password))
 	err = errors.Join(err, os.MkdirAll(credentials, 0o700))
 	for name, content := range map[string][]byte{"passfile": []byte(passfile), "ca.crt": authorities} {
 		path := credentials + "/" + name

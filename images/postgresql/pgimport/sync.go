@@ -88,7 +88,7 @@ func (im *importer) subscribe() error {
 		format('alter subscription %1$I connection %2$L; alter subscription %1$I enable',
 			subname, $2::text)
 		from pg_subscription where subname = $1 and (subconninfo <> $2 or not subenabled)`,
-		im.name, sourceConninfo())
+		im.name, replicationConninfo())
 }
 
 // requireSameHistory detects a failover at the source that has lost replicated changes. The
@@ -128,8 +128,10 @@ func (im *importer) createSubscription() error {
 	if version >= 17 {
 		arguments += ", failover => true"
 	}
-	err = im.source.execEach(publish, "set lock_timeout = 0",
-		"select pg_create_logical_replication_slot("+arguments+")")
+	if err = im.source.exec(publish); err == nil {
+		err = manageSlots("set lock_timeout = 0",
+			"select pg_create_logical_replication_slot("+arguments+")")
+	}
 	if err != nil {
 		return fmt.Errorf("cannot create the source's publication and replication slot: %w", err)
 	}
@@ -137,7 +139,7 @@ func (im *importer) createSubscription() error {
 	return im.subscriber.execGenerated(`select format($$
 		create subscription %1$I connection %2$L publication %1$I with (create_slot = false,
 			enabled = false, synchronous_commit = on, streaming = off, password_required = false);
-		alter subscription %1$I owner to app$$, $1::text, $2::text)`, im.name, sourceConninfo())
+		alter subscription %1$I owner to app$$, $1::text, $2::text)`, im.name, replicationConninfo())
 }
 
 // replicationLag returns the bytes of the source's WAL that are not applied yet.

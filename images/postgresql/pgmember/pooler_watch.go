@@ -21,7 +21,7 @@ const primaryStateSQL = `select pg_postmaster_start_time()::text as started,
   case when pg_is_in_recovery() then 'the leader does not accept writes'
     when current_setting('backlot.allowed_clients', true) <> '' then 'allowed_clients is set'
     when nullif(current_setting('backlot.pause_until', true), '')::int8 > extract(epoch from now())
-      then 'the leader is about to stop' end as hold_reason,
+      then 'the leader has requested a pause' end as hold_reason,
   (select coalesce(json_object_agg(rolname, md5(rolpassword)), '{}') from ` + pooledRolesSQL + `)
     as passwords,
   (select coalesce(string_agg(datname, E'\n' order by datname), '') from pg_database

@@ -70,9 +70,24 @@ func appAttributesSQL() (statements string) {
 	return statements
 }
 
-// syncPrivilegesSQL applies appAttributesSQL, and lets members run pg_rewind and poolers
-// authenticate clients.
-// The file functions reach only the data directory, which members can already copy.
+// blueGreenSQL lets the role replication read app's tables during a blue/green upgrade. Giving app
+// REPLICATION instead would let it copy all files, including the password hashes. Without the
+// option SET, a default for `role` that app stores for its database has no effect on this role.
+func blueGreenSQL() string {
+	const isMember = "pg_has_role('replication', 'app', 'usage')"
+	if isBlueGreenSource() {
+		return "if not " + isMember + ` then
+  grant app to replication with inherit true, set false; alter role replication bypassrls; end if;`
+	}
+	return "if " + isMember + ` then
+  revoke app from replication; alter role replication nobypassrls; end if;`
+}
+
+// syncPrivilegesSQL applies appAttributesSQL and blueGreenSQL, and lets members run pg_rewind and
+// poolers authenticate clients.
+// The file functions reach only the data directory, which members can already copy. These grants
+// must never be made in the database app: there, the initial copy of a blue/green upgrade can run
+// the application's functions as the role replication, in a read-only transaction.
 // It also protects a pg_cron that the superuser created: see db/lib/objects/extension.sql.
 const syncPrivilegesSQL = `do $$ begin
   if pg_is_in_recovery() then return; end if;
@@ -101,7 +116,7 @@ select pg_terminate_backend(pid) from pg_stat_replication join pg_roles on usesy
 // syncLeader updates a leader's slots and privileges, and returns the number of changed slots.
 func syncLeader(req request, timeout time.Duration) (uint64, error) {
 	const duplicateObject = "42710"
-	privileges := fmt.Sprintf(syncPrivilegesSQL, appAttributesSQL())
+	privileges := fmt.Sprintf(syncPrivilegesSQL, appAttributesSQL()+blueGreenSQL())
 	for {
 		slots, err := query(timeout, "begin;"+req.syncSlotsSQL()+privileges)
 		// A follower can create its own slot at the same moment.

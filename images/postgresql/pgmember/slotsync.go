@@ -29,7 +29,11 @@ const (
 	isLastingSQL = `confirmed_flush_lsn is not null and slot_name !~ '^pg_\d+_sync_'`
 )
 
-func isLogicalReplicationEnabled() bool { return setting("logical_replication") == "true" }
+func isBlueGreenSource() bool { return setting("blue_green_source") == "true" }
+
+func isLogicalReplicationEnabled() bool {
+	return setting("logical_replication") == "true" || isBlueGreenSource()
+}
 
 // synchronizesSlots reports whether followers get copies of the leader's logical slots.
 func synchronizesSlots(req request) bool {

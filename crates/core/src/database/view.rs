@@ -11,13 +11,14 @@ use backlot_standard::sealed::{ALTERNATE_KEY_PREFIX, Sealed};
 use backlot_standard::tls::{self, Stage};
 use backlot_standard::view::{ClusterView, ComponentView, GroupView};
 use backlot_standard::{import, link};
+use kube::ResourceExt as _;
 
 use crate::backup;
 use crate::model::names;
 use crate::model::snapshot::{Observed, Snapshot, belongs_to, entry};
 use crate::network::exposure;
 use crate::planning::desired::Desired;
-use crate::records::import_record::ImportRecord;
+use crate::records::import_record::{ImportRecord, database_host};
 use crate::records::keyring::Keyring;
 use crate::records::ledger::Ledger;
 use crate::records::link_record::LinkRecord;
@@ -55,8 +56,11 @@ pub fn view(
         import: ImportRecord::of(snapshot)
             .and_then(|it| it.view(snapshot))
             .map(|it| {
+                // The image then sends the target's internal passwords to the source. Metadata
+                // can be edited after an import from another server was accepted.
+                let host = target.map(|it| database_host(snapshot, &it.database.name_any()));
                 Box::new(ImportView {
-                    replaces_source: target.is_some(),
+                    replaces_source: host.as_ref() == Some(&it.source.host),
                     ..it
                 })
             }),

@@ -10,7 +10,7 @@ use backlot_standard::tls::CA_BUNDLE;
 use crate::model::snapshot::{Snapshot, entry};
 use crate::model::{names, pods};
 use crate::planning::desired::Desired;
-use crate::records::import_record::ImportRecord;
+use crate::records::import_record::{ImportRecord, database_host};
 use crate::records::staging;
 
 pub(super) struct Access {
@@ -34,20 +34,6 @@ pub(super) enum Unavailable {
     },
 }
 
-fn host(snapshot: &Snapshot, name: &str) -> String {
-    let namespace = snapshot
-        .database
-        .metadata
-        .namespace
-        .as_deref()
-        .unwrap_or_default();
-    names::service_dns(
-        &names::service(name),
-        namespace,
-        &snapshot.operator.cluster_domain,
-    )
-}
-
 pub(super) fn access(
     snapshot: &Snapshot,
     desired: &Desired,
@@ -61,7 +47,7 @@ pub(super) fn access(
     if entry(binding, "type") != Some(desired.manifest.binding.kind.as_bytes()) {
         return Err(Unavailable::OtherEngine(name));
     }
-    // A blue/green upgrade adds these settings by itself.
+    // A blue/green upgrade applies `blue_green_config` instead.
     if from.mode == Some(ImportMode::Live) && staging::upgrade_target(snapshot).is_none() {
         let import = desired.manifest.import.iter();
         for (key, value) in import.flat_map(|it| it.source_config.clone()) {
@@ -80,14 +66,14 @@ pub(super) fn access(
         "disable"
     };
     entries.insert("sslmode".to_owned(), ssl_mode.into());
-    entries.insert("host".to_owned(), host(snapshot, &name).into());
+    entries.insert("host".to_owned(), database_host(snapshot, &name).into());
     let members = names::dns(
         "*",
         &name,
         &desired.namespace,
         &snapshot.operator.cluster_domain,
     );
-    let mut hosts = vec![host(snapshot, &name), members];
+    let mut hosts = vec![database_host(snapshot, &name), members];
     if desired.manifest.discovery.is_some() {
         let addresses = source.pods.iter().flat_map(|pod| pods::addresses(pod));
         hosts.extend(addresses.map(str::to_owned));
@@ -105,5 +91,5 @@ pub(super) fn is_deleted(snapshot: &Snapshot) -> bool {
     // The deletion of the importing Database removes the record before the finalizer.
     let credentials = ImportRecord::of(snapshot).and_then(|it| it.credentials);
     snapshot.objects.import_source.is_none()
-        && credentials.is_none_or(|it| it.connection.host == host(snapshot, name))
+        && credentials.is_none_or(|it| it.connection.host == database_host(snapshot, name))
 }

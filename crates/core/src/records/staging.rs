@@ -57,7 +57,7 @@ pub(crate) fn source_settings(
     let Some(import) = manifest.import.as_ref().filter(|_| is_source) else {
         return BTreeMap::new();
     };
-    let mut settings = import.source_config.clone();
+    let mut settings = import.blue_green_config.clone();
     settings.extend(
         (import.fence_setting.clone()).zip(state.and_then(|it| it.allowed_clients.clone())),
     );

@@ -3,10 +3,11 @@
 use backlot_api::import::{ImportPhase, ImportStatus};
 use backlot_api::labels::{RESTORE_OPERATION, SKIP_IMPORT_CLEANUP, VERIFIES};
 use backlot_core::model::platform::Platform;
+use backlot_core::model::snapshot::Counterpart;
 use backlot_core::model::sources::{Source, Sources};
 use backlot_standard::import::{ImportStep, StepOutcome};
 use backlot_standard::verb::Verb;
-use kube::ResourceExt as _;
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::world::{Fault, Shape, World, from};
@@ -235,6 +236,30 @@ fn a_staging_database_imports_only_from_its_target() {
     (database.annotations_mut()).insert(RESTORE_OPERATION.into(), "forged".into());
     assert_eq!(world.settle().view, None);
     assert!(world.condition("Ready").contains("only from shop"));
+}
+
+/// The image would send the target's internal passwords to that source.
+#[test]
+fn an_accepted_import_from_another_server_never_replaces_its_source() {
+    let target: backlot_api::Database = from(json!({
+        "metadata": {"name": "orders", "uid": "target"}, "spec": {"className": "acme"},
+    }));
+    let mut world = importing();
+    world.database.metadata.name = Some("upgrade-orders-target".into());
+    expect(&mut world, ImportPhase::AwaitingCutover);
+    let database = &mut world.database;
+    (database.labels_mut()).insert(VERIFIES.into(), "orders".into());
+    (database.annotations_mut()).insert(RESTORE_OPERATION.into(), "forged".into());
+    (database.owner_references_mut()).extend(target.owner_ref(&()));
+    world.objects.counterpart = Some(Counterpart {
+        database: target.into(),
+        secret: world.objects.secret.clone(),
+        binding: None,
+        pods: Vec::new(),
+        claims: Vec::new(),
+    });
+    let import = world.step().plan.view.and_then(|it| it.import);
+    assert!(import.is_none_or(|it| !it.replaces_source));
 }
 
 #[test]

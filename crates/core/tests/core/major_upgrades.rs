@@ -11,9 +11,14 @@ use crate::world::{Shape, World, from};
 
 fn old_image() -> UsableImage {
     let mut image = Shape::Elected.image();
-    image.manifest.import = from(json!({"modes": ["Live"], "fenceSetting": "fence"}));
-    let setting = from(json!({"type": "string", "apply": "live"}));
-    image.manifest.config.insert("fence".into(), setting);
+    image.manifest.import = from(json!({
+        "modes": ["Live"], "fenceSetting": "fence",
+        "sourceConfig": {"user_streams": "on"}, "blueGreenConfig": {"members_stream": "on"},
+    }));
+    for key in ["fence", "user_streams", "members_stream"] {
+        let setting = from(json!({"type": "string", "apply": "live"}));
+        image.manifest.config.insert(key.into(), setting);
+    }
     image
 }
 
@@ -242,11 +247,15 @@ fn stage(world: &mut World, phase: &str, cutover: &str) {
     world.step();
 }
 
-fn fenced_members(world: &World) -> usize {
+fn members_with(world: &World, setting: &str) -> usize {
     let agents = world.agents.values();
     agents
-        .filter(|it| it.config.applied.contains_key("fence"))
+        .filter(|it| it.config.applied.contains_key(setting))
         .count()
+}
+
+fn fenced_members(world: &World) -> usize {
+    members_with(world, "fence")
 }
 
 /// Returns a Database that has begun to disconnect its clients, and the ID of its cutover.
@@ -274,6 +283,13 @@ fn the_last_changes_are_copied_only_after_every_old_member_is_fenced() {
     assert_eq!(fenced_members(&world), 3);
     stage(&mut world, "Completed", &cutover);
     assert!(status(&world).backup.unwrap().in_place.unwrap().upgrade);
+}
+
+#[test]
+fn a_blue_green_upgrade_does_not_let_the_application_replicate() {
+    let (world, _) = fencing();
+    assert_eq!(members_with(&world, "members_stream"), 3);
+    assert_eq!(members_with(&world, "user_streams"), 0);
 }
 
 #[test]

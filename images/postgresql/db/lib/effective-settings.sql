@@ -9,7 +9,10 @@ with written as (select distinct on (name) name, setting from pg_file_settings
       case source when 'client' then written.setting else current_setting(key, true) end as value
     from string_to_table(:'keys', E'\n') key
       left join server on server.name = lower(key) left join written on written.name = lower(key)
-    where key !~ '^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.)'
+    where key !~ '^(blue_green_source|logical_replication|protect_unlogged_tables)$'
+      and key !~ '^(app_role|pg_hba)\.'
+    union all select key, false, pg_has_role('replication', 'app', 'usage')::text
+      from string_to_table(:'keys', E'\n') key where key = 'blue_green_source'
     union all select key, false, current_setting('backlot.' || key, true)
       from string_to_table(:'keys', E'\n') key where key = 'allowed_clients'
     union all select 'protect_unlogged_tables', false, :'protect_unlogged_tables'

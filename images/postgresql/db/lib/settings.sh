@@ -8,7 +8,8 @@ within() { echo $(($2 < $1 ? $1 : $2 > $3 ? $3 : $2)); } # MIN VALUE MAX
 settings() {
   awk -F '\t' -v q="'" '
     { key = tolower($1) }
-    key ~ /^(logical_replication$|protect_unlogged_tables$|app_role\.|pg_hba\.|pooler\.)/ { next }
+    key ~ /^(blue_green_source|logical_replication|protect_unlogged_tables)$/ { next }
+    key ~ /^(app_role|pg_hba|pooler)\./ { next }
     key == "allowed_clients" { key = "backlot." key }
     $2 == "immutable" || NF < 4 { next }
     { gsub(/\\/, "&&", $4); gsub(q, q q, $4); print key " = " q $4 q }
@@ -52,6 +53,7 @@ hba() {
   writes || ! serves || echo "host replication $LINK_USER all scram-sha-256"
   ! is_copy || echo "host replication,postgres $LINK_USER all scram-sha-256"
   [ -z "${DB_LINK_ROLE-}" ] || echo "host all $LINK_USER all reject"
+  ! $is_blue_green || echo 'host app replication all scram-sha-256'
   cat /db/pg_hba.conf
 }
 # configuration: writes postgresql.conf, pg_hba.conf and user_hba.conf to $DB_SCRATCH, and validates
@@ -59,7 +61,9 @@ hba() {
 configuration() {
   [ "$memory" -ge $((128 * MIB)) ] || fail 20 TooLittleMemory \
     "PostgreSQL needs at least 128Mi of memory. Raise spec.resources.limits.memory"
+  is_blue_green=$(setting blue_green_source false)
   is_logical=$(setting logical_replication false)
+  ! $is_blue_green || is_logical=true
   hba > "$DB_SCRATCH/pg_hba.conf"
   allowed_clients=$(setting allowed_clients)
   { [ -z "$allowed_clients" ] || pgmember client-rules; } > "$DB_SCRATCH/user_hba.conf" ||

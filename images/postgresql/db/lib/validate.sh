@@ -62,8 +62,8 @@ use ALTER ROLE app SET transaction_timeout"
 to run ALTER ROLE app SET temp_file_limit"
   fi
   if $is_logical && is_set hot_standby_feedback; then
-    [ "$(effective hot_standby_feedback)" = on ] || reject "logical_replication needs \
-hot_standby_feedback to synchronize slots. Remove one of the two settings"
+    [ "$(effective hot_standby_feedback)" = on ] || reject "logical replication, which a \
+blue/green upgrade also uses, needs hot_standby_feedback to synchronize slots. Remove that setting"
   fi
 }
 

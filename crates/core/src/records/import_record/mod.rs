@@ -12,8 +12,8 @@ use kube::ResourceExt as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::model::gates;
 use crate::model::snapshot::{Snapshot, entry};
+use crate::model::{gates, names};
 use source::Credentials;
 
 /// The latest attempt to import into a cluster.
@@ -124,6 +124,21 @@ impl ImportRecord {
             replaces_source: false,
         })
     }
+}
+
+/// The host through which an import reaches the Database `name` in its own namespace.
+pub(crate) fn database_host(snapshot: &Snapshot, name: &str) -> String {
+    let namespace = snapshot
+        .database
+        .metadata
+        .namespace
+        .as_deref()
+        .unwrap_or_default();
+    names::service_dns(
+        &names::service(name),
+        namespace,
+        &snapshot.operator.cluster_domain,
+    )
 }
 
 /// The Database's `status.import`, as last written.
