@@ -69,11 +69,12 @@ var liveBlockers = []rule{
 			"spec.importFrom.mode to Offline"},
 	{"select current_database()::text where not has_database_privilege(current_database(), 'create')",
 		"The source's user cannot create a publication. Grant it CREATE on the database %s"},
-	// One for the subscription, and one for each of the two tables that are copied at a time.
+	// One for the subscription, one for each of the two tables that are copied at a time, and the
+	// recovery slot, which needs no WAL sender.
 	{`select name from pg_settings where case name
-		when 'max_replication_slots' then setting::int - (select count(*) from pg_replication_slots)
+		when 'max_replication_slots' then setting::int - (select count(*) + 1 from pg_replication_slots)
 		when 'max_wal_senders' then setting::int - (select count(*) from pg_stat_replication) end < 3`,
-		"The import needs three free replication slots and WAL senders. Raise %s at the source"},
+		"The import needs four free replication slots and three WAL senders. Raise %s at the source"},
 }
 
 var warnings = []rule{

@@ -17,6 +17,8 @@ const (
 	lockNotAvailable = "55P03"
 	// How long to wait without progress for replication or for a lock.
 	stallTimeout = 30 * time.Second
+	// How often a comparison lets the source discard WAL.
+	advanceInterval = time.Minute
 	// How long a table's writers wait for replication to catch up.
 	maxPause      = time.Second
 	queryCanceled = "57014"
@@ -39,23 +41,23 @@ func (im *importer) awaitReplication(limit time.Duration, isExtensible bool) err
 		return err
 	}
 	end, err := value[string](im.source, "select pg_current_wal_flush_lsn()::text")
-	deadline, previous := time.Now().Add(limit), int64(0)
-	for err == nil {
-		var left int64
-		left, err = value[int64](im.source, `select ($2::text::pg_lsn - confirmed_flush_lsn)::int8
-			from pg_replication_slots where slot_name = $1`, im.name, end)
-		if err != nil || left <= 0 {
-			break
-		}
-		if isExtensible && left != previous {
-			deadline, previous = time.Now().Add(limit), left
-		}
-		if time.Now().After(deadline) {
-			return errBehind
-		}
-		time.Sleep(10 * time.Millisecond)
+	if err != nil {
+		return err
 	}
-	return err
+	// A worker that fails and restarts returns to positions that were already seen.
+	deadline, seen := time.Now().Add(limit), []string{}
+	for ; ; time.Sleep(10 * time.Millisecond) {
+		left, progress, err := im.distanceTo(end)
+		if err != nil || left == 0 {
+			return err
+		}
+		isLate := time.Now().After(deadline)
+		if isLate && (!isExtensible || slices.Contains(seen, progress)) {
+			return errBehind
+		} else if isLate || len(seen) == 0 {
+			deadline, seen = time.Now().Add(limit), append(seen, progress)
+		}
+	}
 }
 
 // resume connects for a step of the cutover.
@@ -105,7 +107,7 @@ func (im *importer) compareStreamed() error {
 		return err
 	}
 	defer locker.close()
-	progress := output{TotalBytes: totalBytes(tables)}
+	progress, advancedAt := output{TotalBytes: totalBytes(tables)}, time.Now()
 	for _, it := range tables {
 		progress.Message = "comparing " + it.Name
 		reportProgress(progress)
@@ -115,6 +117,12 @@ func (im *importer) compareStreamed() error {
 		err := errors.Join(im.compareTable(it), im.source.exec("commit"), im.owner.exec("commit"))
 		if err != nil {
 			return err
+		}
+		if time.Since(advancedAt) > advanceInterval {
+			if err := im.advanceRecoverySlot(); err != nil {
+				return err
+			}
+			advancedAt = time.Now()
 		}
 		progress.DoneBytes += it.Bytes
 	}

@@ -133,9 +133,8 @@ func (im *importer) dropStaging() error {
 func (im *importer) sourceCleanup() ([]string, error) {
 	id, err := value[int64](im.admin, "select system_identifier from pg_control_system()")
 	return []string{
-		fmt.Sprintf("select pg_terminate_backend(active_pid, 5000), "+
-			"pg_drop_replication_slot(slot_name) from pg_replication_slots "+
-			"where slot_name = '%s' or slot_name like 'pg_%%_sync_%%_%d'", im.name, uint64(id)),
+		dropSlotsSQL(fmt.Sprintf("slot_name in ('%s', '%s') or slot_name like 'pg_%%_sync_%%_%d'",
+			im.name, im.recoverySlot(), uint64(id))),
 		"drop publication if exists " + im.name,
 	}, err
 }

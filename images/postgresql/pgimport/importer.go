@@ -35,7 +35,7 @@ type state struct {
 
 type importer struct {
 	state
-	// The name of the publication, the replication slot and the subscription.
+	// The name of the publication, the subscription and its replication slot.
 	name string
 	// Identifies the cutover and this run of the server. A restart can empty unlogged tables.
 	attempt string
@@ -66,7 +66,10 @@ func newImporter() (*importer, error) {
 	}
 	err = im.admin.QueryRow(ctx, `select state, $1 || pg_postmaster_start_time()::text
 		from public.backlot_import`, param("CUTOVER")).Scan(&im.state, &im.attempt)
-	return im, errors.Join(err, writeCredentials())
+	if err = errors.Join(err, im.disableAfterLeaderChange()); err != nil {
+		return nil, err
+	}
+	return im, writeCredentials()
 }
 
 // save returns when the synchronous standbys have the state and everything written before it.
@@ -86,7 +89,7 @@ func (im *importer) connectStaging() (err error) {
 
 // begin connects to the source for a step that changes the staging database.
 func (im *importer) begin() (err error) {
-	// The source would discard changes that a failover loses.
+	// The source would discard changes that a failover loses (slots.go).
 	if isLive() && os.Getenv("DB_DURABILITY") != "Quorum" && os.Getenv("DB_PLAN_TARGET") != "1" {
 		return refuse("a failover would lose imported rows. Set spec.durability to Quorum until " +
 			"the cutover")

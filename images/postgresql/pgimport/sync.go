@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 )
 
 // How long replication counts as failing after an error. Failed workers restart sooner.
@@ -83,7 +81,18 @@ func (im *importer) subscribe() error {
 	if err := im.requireSameHistory(); err != nil {
 		return err
 	}
-	// The source's Secret can change, and an aborted cutover leaves the subscription disabled.
+	// A leader change or an aborted cutover leaves the subscription disabled.
+	isEnabled, err := value[bool](im.subscriber,
+		"select subenabled from pg_subscription where subname = $1", im.name)
+	if err == nil && !isEnabled {
+		if err = im.requireSlots(im.recoverySlot()); err == nil {
+			err = im.rewindSlot()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	// The source's Secret can change.
 	return im.subscriber.execGenerated(`select
 		format('alter subscription %1$I connection %2$L; alter subscription %1$I enable',
 			subname, $2::text)
@@ -120,40 +129,51 @@ func (im *importer) createSubscription() error {
 		publish += " for table " + listOnly(streamed)
 	}
 	reportProgress(output{Message: "waiting for the source's open transactions to end"})
-	version, err := value[int](im.source, majorVersionQuery)
-	if err != nil {
-		return err
-	}
-	arguments := "'" + im.name + "', 'pgoutput'"
-	if version >= 17 {
-		arguments += ", failover => true"
-	}
-	if err = im.source.exec(publish); err == nil {
-		err = manageSlots("set lock_timeout = 0",
-			"select pg_create_logical_replication_slot("+arguments+")")
+	err := im.source.exec(publish)
+	if err == nil {
+		err = im.createRecoverySlot()
 	}
 	if err != nil {
 		return fmt.Errorf("cannot create the source's publication and replication slot: %w", err)
 	}
-	// Without synchronous_commit, the source would discard changes that the standbys lack.
 	return im.subscriber.execGenerated(`select format($$
 		create subscription %1$I connection %2$L publication %1$I with (create_slot = false,
-			enabled = false, synchronous_commit = on, streaming = off, password_required = false);
+			enabled = false, synchronous_commit = off, streaming = off, password_required = false);
 		alter subscription %1$I owner to app$$, $1::text, $2::text)`, im.name, replicationConninfo())
+}
+
+// distanceTo returns the bytes up to a position in the source's WAL that are not applied yet, and
+// a value that changes while the subscription makes progress.
+//
+// The slot alone would not do. The subscription confirms its position only after an asynchronous
+// commit was flushed, and not at all while it works through a backlog. It records latest_end_lsn
+// for a keepalive message, when all earlier transactions are applied.
+func (im *importer) distanceTo(position string) (distance int64, progress string, err error) {
+	var applied, received string
+	err = im.admin.QueryRow(ctx, `select coalesce(max(latest_end_lsn), '0/0')::text,
+			coalesce(max(received_lsn), '0/0')::text
+		from pg_stat_subscription where subname = $1 and relid is null`,
+		im.name).Scan(&applied, &received)
+	if err != nil {
+		return 0, "", err
+	}
+	distance, err = value[int64](im.source, `select greatest($2::text::pg_lsn
+			- greatest(confirmed_flush_lsn, $3::text::pg_lsn), 0)::int8
+		from pg_replication_slots where slot_name = $1`, im.name, position, applied)
+	return distance, fmt.Sprint(distance, received), err
 }
 
 // replicationLag returns the bytes of the source's WAL that are not applied yet.
 func (im *importer) replicationLag() (int64, error) {
-	lag, err := value[int64](im.source, `select
-		greatest(pg_current_wal_flush_lsn() - confirmed_flush_lsn, 0)::int8
-		from pg_replication_slots, pg_publication p
-		where slot_name = $1 and pubname = $1 and wal_status <> 'lost'
-			and (select count(*) from pg_publication_rel where prpubid = p.oid) = $2`,
-		im.name, len(filterTables(im.Tables, true)))
-	if errors.Is(err, pgx.ErrNoRows) {
-		return 0, refuse("the source's replication slot or publication %s was dropped, changed or "+
-			"invalidated. %s", im.name, startOver)
-	} else if err != nil {
+	if err := im.requireSlots(im.name, im.recoverySlot()); err != nil {
+		return 0, err
+	}
+	end, err := value[string](im.source, "select pg_current_wal_flush_lsn()::text")
+	if err != nil {
+		return 0, err
+	}
+	lag, _, err := im.distanceTo(end)
+	if err != nil {
 		return 0, err
 	}
 	failures, err := value[int64](im.admin, `select apply_error_count + sync_error_count
@@ -167,6 +187,9 @@ func (im *importer) replicationLag() (int64, error) {
 	}
 	if err == nil {
 		err = im.requireConnection()
+	}
+	if err == nil {
+		err = im.advanceRecoverySlot()
 	}
 	if err == nil && time.Since(im.LastError) < errorMemory {
 		err = fmt.Errorf("logical replication has failed and is retrying, %d MiB behind the source. "+
