@@ -212,9 +212,9 @@ def test_connections():
     step("check", "status 401", username="unknown")
 
 
-def test_another_database_is_refused():
+def test_another_database_without_tls_is_refused():
     hosts = ["*.old-members.shop.svc.cluster.local", "old.shop.svc.cluster.local"]
-    step("check", "^0 .*databaseName.*Back up old", host=hosts[1], allowedHosts=hosts)
+    step("check", "^0 .*spec.tls in old", host=hosts[1], allowedHosts=hosts, sslMode="disable")
     step("check", r'"output":{"blockers":\[\]', allowedHosts=["localhost", hosts[0]])
 
 

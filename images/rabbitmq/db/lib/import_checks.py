@@ -14,14 +14,14 @@ from import_streams import last_entry
 CLASSIC_ARGUMENTS = {"x-max-priority", "x-queue-mode", "x-queue-version", "x-queue-master-locator"}
 
 
-def reject_database_source(params):
+def reject_plaintext_database(params):
     """For `importFrom.databaseName`, the allowed hosts are that Database's Service and members."""
     name, _, domain = params["host"].partition(".")
-    if set(params.get("allowedHosts") or ()) == {params["host"], f"*.{name}-members.{domain}"}:
+    hosts = {params["host"], f"*.{name}-members.{domain}"}
+    if params["sslMode"] == "disable" and set(params.get("allowedHosts") or ()) == hosts:
         raise Problem(
-            f"RabbitMQ does not support spec.importFrom.databaseName, because Database {name} does "
-            f"not expose its management port. Back up {name}, and restore the backup into a new "
-            "Database instead."
+            f"Database {name} serves its management API and streams to other pods only with TLS. "
+            f"Enable spec.tls in {name} to import from it."
         )
 
 

@@ -59,7 +59,7 @@ class Import:
             self.last_report = time.monotonic()
 
     def inspect(self):
-        import_checks.reject_database_source(self.params)
+        import_checks.reject_plaintext_database(self.params)
         self.source = Source(self.params)
         self.version = import_checks.supported_version(self.source)
         self.definitions = Definitions(self.source)
