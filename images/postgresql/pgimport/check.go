@@ -128,6 +128,12 @@ var searchPathBlockers = []rule{{`select 'the schema ' || quote_ident(nspname)
 		"path. Set search_path in spec.config to the schemas that your applications use"}}
 
 var liveWarnings = []rule{
+	// Upstream commit "Fix xmin advancement during fast_forward decoding", released in May 2025.
+	{`select current_setting('server_version')
+		from cast(current_setting('server_version_num') as int) v
+		where v < 150013 or v between 160000 and 160008 or v between 170000 and 170004`,
+		"With PostgreSQL %s at the source, the import may have to start again after a restart of " +
+			"this Database. Update the source to its latest minor version"},
 	{"select name from pg_settings where name = 'max_slot_wal_keep_size' and setting = '-1'",
 		"The source's disk can fill with WAL if the import stalls. Set %s at the source"},
 }

@@ -17,8 +17,6 @@ const (
 	lockNotAvailable = "55P03"
 	// How long to wait without progress for replication or for a lock.
 	stallTimeout = 30 * time.Second
-	// How often a comparison lets the source discard WAL.
-	advanceInterval = time.Minute
 	// How long a table's writers wait for replication to catch up.
 	maxPause      = time.Second
 	queryCanceled = "57014"
@@ -107,7 +105,7 @@ func (im *importer) compareStreamed() error {
 		return err
 	}
 	defer locker.close()
-	progress, advancedAt := output{TotalBytes: totalBytes(tables)}, time.Now()
+	progress := output{TotalBytes: totalBytes(tables)}
 	for _, it := range tables {
 		progress.Message = "comparing " + it.Name
 		reportProgress(progress)
@@ -117,12 +115,6 @@ func (im *importer) compareStreamed() error {
 		err := errors.Join(im.compareTable(it), im.source.exec("commit"), im.owner.exec("commit"))
 		if err != nil {
 			return err
-		}
-		if time.Since(advancedAt) > advanceInterval {
-			if err := im.advanceRecoverySlot(); err != nil {
-				return err
-			}
-			advancedAt = time.Now()
 		}
 		progress.DoneBytes += it.Bytes
 	}

@@ -133,8 +133,8 @@ func (im *importer) dropStaging() error {
 func (im *importer) sourceCleanup() ([]string, error) {
 	id, err := value[int64](im.admin, "select system_identifier from pg_control_system()")
 	return []string{
-		dropSlotsSQL(fmt.Sprintf("slot_name in ('%s', '%s') or slot_name like 'pg_%%_sync_%%_%d'",
-			im.name, im.recoverySlot(), uint64(id))),
+		dropSlotsSQL(fmt.Sprintf("slot_name like '%s%%' or slot_name like 'pg_%%_sync_%%_%d'",
+			im.name, uint64(id))),
 		"drop publication if exists " + im.name,
 	}, err
 }

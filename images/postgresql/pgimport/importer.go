@@ -35,8 +35,10 @@ type state struct {
 
 type importer struct {
 	state
-	// The name of the publication, the subscription and its replication slot.
+	// The name of the publication and the subscription, and the prefix of the replication slots.
 	name string
+	// The subscription's current slot. `subscribe` sets it.
+	slot string
 	// Identifies the cutover and this run of the server. A restart can empty unlogged tables.
 	attempt string
 	// Also identifies the run of the source's server, because a failover there can lose changes.
@@ -66,7 +68,7 @@ func newImporter() (*importer, error) {
 	}
 	err = im.admin.QueryRow(ctx, `select state, $1 || pg_postmaster_start_time()::text
 		from public.backlot_import`, param("CUTOVER")).Scan(&im.state, &im.attempt)
-	if err = errors.Join(err, im.disableAfterLeaderChange()); err != nil {
+	if err = errors.Join(err, im.disableAfterRestart()); err != nil {
 		return nil, err
 	}
 	return im, writeCredentials()

@@ -28,7 +28,7 @@ var lossBlockers = []rule{
 	// The slots of members differ from the leader's name only in the ordinal.
 	{`select slot_name::text from pg_replication_slots where not temporary and case slot_type
 		when 'logical' then slot_name !~ '^backlot_retain_|^pg_\d+_sync_'
-			and slot_name !~ '^` + staging + "_" + param("ID") + `(` + recoverySuffix + `)?$'
+			and slot_name !~ '^` + staging + "_" + param("ID") + `_'
 		else rtrim(slot_name, '0123456789')
 			<> rtrim(translate(current_setting('cluster_name'), '-', '_'), '0123456789') end`,
 		"These replication slots would be lost: %s. Let their consumers finish, and drop them"},

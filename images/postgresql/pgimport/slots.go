@@ -12,17 +12,19 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
 const (
-	recoverySuffix = "_recovery"
+	// How often a long step lets the source discard WAL.
+	advanceInterval = time.Minute
 	// The first version that can synchronize a slot to the source's standbys.
 	firstWithFailoverSlots = 17
 )
 
-func (im *importer) recoverySlot() string { return im.name + recoverySuffix }
+func (im *importer) recoverySlot() string { return im.name + "_recovery" }
 
 // dropSlotsSQL drops the slots that match a condition, even if they are in use.
 func dropSlotsSQL(condition string) string {
@@ -50,26 +52,44 @@ func (im *importer) createRecoverySlot() error {
 }
 
 // advanceRecoverySlot lets the source discard the changes that a failover can no longer lose.
-func (im *importer) advanceRecoverySlot() error {
-	positions, err := column[string](im.source, `select own.confirmed_flush_lsn::text
+func (im *importer) advanceRecoverySlot(source, own session) error {
+	positions, err := column[string](source, `select own.confirmed_flush_lsn::text
 		from pg_replication_slots own, pg_replication_slots recovery
 		where (own.slot_name, recovery.slot_name) = ($1, $2)
-			and own.confirmed_flush_lsn > recovery.confirmed_flush_lsn`, im.name, im.recoverySlot())
+			and own.confirmed_flush_lsn > recovery.confirmed_flush_lsn`, im.slot, im.recoverySlot())
 	if err != nil || len(positions) == 0 {
 		return err
 	}
 	// This server has flushed everything up to that position, so the commit follows it in the WAL.
-	if err := im.save(); err != nil {
+	err = own.execEach("set synchronous_commit = on",
+		"select pg_logical_emit_message(true, '"+staging+"', '')")
+	if err != nil {
 		return err
 	}
-	return manageSlots(fmt.Sprintf("select pg_replication_slot_advance('%s', '%s')",
-		im.recoverySlot(), positions[0]))
+	// The first call moves the start of the retained WAL by only one step.
+	advance := fmt.Sprintf("select pg_replication_slot_advance('%s', '%s')",
+		im.recoverySlot(), positions[0])
+	return manageSlots(advance, advance)
 }
 
-// disableAfterLeaderChange runs before the credentials are written. The verb `fence` removes them,
-// so a new leader's subscription cannot have connected yet. If the source needs no password, it may
-// have skipped changes. The comparison then aborts the cutover.
-func (im *importer) disableAfterLeaderChange() error {
+// keepAdvancing runs until the process exits, because an index build or the comparison of a table
+// can take hours. It ignores errors, which the next call of `sync` reports.
+func (im *importer) keepAdvancing() {
+	for range time.Tick(advanceInterval) {
+		source, sourceErr := connectSource()
+		own, ownErr := connect("dbname=postgres")
+		if sourceErr == nil && ownErr == nil {
+			_ = im.advanceRecoverySlot(source, own)
+		}
+		source.close()
+		own.close()
+	}
+}
+
+// disableAfterRestart runs before the credentials are written. Every start of the server removes
+// them (pgmember/start.go), so a new leader's subscription cannot have connected yet. If the source
+// needs no password, it may have skipped changes. The comparison then aborts the cutover.
+func (im *importer) disableAfterRestart() error {
 	if param("STEP") == "cleanup" { // It must also work if the staging database is damaged.
 		return nil
 	}
@@ -79,8 +99,30 @@ func (im *importer) disableAfterLeaderChange() error {
 	return im.alterSubscription("alter subscription %I disable")
 }
 
-// rewindSlot requires a disabled subscription.
-func (im *importer) rewindSlot() error {
+// ensureSlot sets im.slot. It replaces the slot if the subscription is disabled, or if the source
+// has lost it. A failover there can keep only the recovery slot, which is the older one.
+func (im *importer) ensureSlot() error {
+	var isEnabled bool
+	err := im.subscriber.QueryRow(ctx, `select coalesce(subslotname::text, ''), subenabled
+		from pg_subscription where subname = $1`, im.name).Scan(&im.slot, &isEnabled)
+	if err != nil {
+		return err
+	}
+	if err := im.requireRecoverySlot(); err != nil {
+		return err
+	}
+	exists, err := value[bool](im.source, `select exists (select from pg_replication_slots
+		where slot_name = $1 and wal_status <> 'lost')`, im.slot)
+	if err != nil || exists && isEnabled {
+		return err
+	}
+	if err := im.subscriber.exec("alter subscription " + im.name + " disable"); err != nil {
+		return err
+	}
+	return im.replaceSlot()
+}
+
+func (im *importer) replaceSlot() error {
 	// Such a table has been copied and reads later changes from a slot that has no recovery slot.
 	isCatchingUp, err := value[bool](im.subscriber,
 		"select exists (select from pg_subscription_rel where srsubstate = 'f')")
@@ -88,13 +130,20 @@ func (im *importer) rewindSlot() error {
 		return err
 	} else if isCatchingUp {
 		im.ID = ""
-		return errors.Join(errors.New("the leader changed while a table was catching up, so the "+
-			"initial copy starts again"), im.save())
+		return errors.Join(errors.New("replication was interrupted while a table was catching up, so "+
+			"the initial copy starts again"), im.save())
 	}
-	err = manageSlots(dropSlotsSQL("slot_name = '"+im.name+"'"), fmt.Sprintf(
-		"select pg_copy_logical_replication_slot('%s', '%s')", im.recoverySlot(), im.name))
+	// With the old name, a former leader that is still running could consume the changes.
+	im.slot = fmt.Sprint(im.name, "_", time.Now().UnixMilli())
+	err = manageSlots(
+		dropSlotsSQL(fmt.Sprintf("slot_name ~ '^%s' and slot_name <> '%s'", im.name, im.recoverySlot())),
+		fmt.Sprintf("select pg_copy_logical_replication_slot('%s', '%s')", im.recoverySlot(), im.slot))
 	if err != nil {
 		return fmt.Errorf("cannot copy the source's replication slot %s: %w", im.recoverySlot(), err)
+	}
+	err = im.subscriber.exec("alter subscription " + im.name + " set (slot_name = " + im.slot + ")")
+	if err != nil {
+		return err
 	}
 	hasFailover, err := im.hasFailoverSlots()
 	if err != nil || !hasFailover {
@@ -106,19 +155,19 @@ func (im *importer) rewindSlot() error {
 		return err
 	}
 	defer conn.Close(ctx)
-	return conn.Exec(ctx, "ALTER_REPLICATION_SLOT "+im.name+" (FAILOVER true)").Close()
+	return conn.Exec(ctx, "ALTER_REPLICATION_SLOT "+im.slot+" (FAILOVER true)").Close()
 }
 
-// requireSlots checks that the given slots and the publication are as the import has left them.
-func (im *importer) requireSlots(slots ...string) error {
-	isIntact, err := value[bool](im.source, `select
-		array(select slot_name::text from pg_replication_slots where wal_status <> 'lost') @> $1
-		and exists (select from pg_publication p where pubname = $2
+// requireRecoverySlot also checks that the publication still has all tables.
+func (im *importer) requireRecoverySlot() error {
+	isIntact, err := value[bool](im.source, `select exists (
+		select from pg_replication_slots, pg_publication p
+		where slot_name = $1 and wal_status <> 'lost' and pubname = $2
 			and (select count(*) from pg_publication_rel where prpubid = p.oid) = $3)`,
-		slots, im.name, len(filterTables(im.Tables, true)))
+		im.recoverySlot(), im.name, len(filterTables(im.Tables, true)))
 	if err == nil && !isIntact {
-		return refuse("the source's publication %s or one of its replication slots was dropped, "+
-			"changed or invalidated. %s", im.name, startOver)
+		return refuse("the source's replication slot %s or publication %s was dropped, changed or "+
+			"invalidated. %s", im.recoverySlot(), im.name, startOver)
 	}
 	return err
 }

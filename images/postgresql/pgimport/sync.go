@@ -81,18 +81,11 @@ func (im *importer) subscribe() error {
 	if err := im.requireSameHistory(); err != nil {
 		return err
 	}
-	// A leader change or an aborted cutover leaves the subscription disabled.
-	isEnabled, err := value[bool](im.subscriber,
-		"select subenabled from pg_subscription where subname = $1", im.name)
-	if err == nil && !isEnabled {
-		if err = im.requireSlots(im.recoverySlot()); err == nil {
-			err = im.rewindSlot()
-		}
-	}
-	if err != nil {
+	if err := im.ensureSlot(); err != nil {
 		return err
 	}
-	// The source's Secret can change.
+	go im.keepAdvancing()
+	// The source's Secret can change. A restart or an aborted cutover disables the subscription.
 	return im.subscriber.execGenerated(`select
 		format('alter subscription %1$I connection %2$L; alter subscription %1$I enable',
 			subname, $2::text)
@@ -159,15 +152,12 @@ func (im *importer) distanceTo(position string) (distance int64, progress string
 	}
 	distance, err = value[int64](im.source, `select greatest($2::text::pg_lsn
 			- greatest(confirmed_flush_lsn, $3::text::pg_lsn), 0)::int8
-		from pg_replication_slots where slot_name = $1`, im.name, position, applied)
+		from pg_replication_slots where slot_name = $1`, im.slot, position, applied)
 	return distance, fmt.Sprint(distance, received), err
 }
 
 // replicationLag returns the bytes of the source's WAL that are not applied yet.
 func (im *importer) replicationLag() (int64, error) {
-	if err := im.requireSlots(im.name, im.recoverySlot()); err != nil {
-		return 0, err
-	}
 	end, err := value[string](im.source, "select pg_current_wal_flush_lsn()::text")
 	if err != nil {
 		return 0, err
@@ -189,7 +179,7 @@ func (im *importer) replicationLag() (int64, error) {
 		err = im.requireConnection()
 	}
 	if err == nil {
-		err = im.advanceRecoverySlot()
+		err = im.advanceRecoverySlot(im.source, im.admin)
 	}
 	if err == nil && time.Since(im.LastError) < errorMemory {
 		err = fmt.Errorf("logical replication has failed and is retrying, %d MiB behind the source. "+
@@ -202,7 +192,7 @@ func (im *importer) replicationLag() (int64, error) {
 func (im *importer) requireConnection() error {
 	for deadline := time.Now().Add(errorMemory); time.Now().Before(deadline); {
 		isActive, err := value[bool](im.source,
-			"select active from pg_replication_slots where slot_name = $1", im.name)
+			"select active from pg_replication_slots where slot_name = $1", im.slot)
 		if err != nil || isActive {
 			return err
 		}

@@ -11,6 +11,7 @@ const (
 	// crashRecoveryFile exists if the running server began with crash recovery. See verbs/backup.
 	crashRecoveryFile = "crash-recovery"
 	// importCredentials must not stay on a former leader. Each call of `import` writes them again.
+	// Their absence also keeps a new leader from skipping changes (pgimport/slots.go).
 	importCredentials = "import"
 )
 
