@@ -56,7 +56,7 @@ pub(crate) fn of(snapshot: &Snapshot, desired: Option<&Desired>) -> Option<Box<I
     let unit = desired.and_then(|it| it.manifest.import.as_ref()?.lag_unit.as_deref());
     let is_unattended = report.is_none() && record.step().is_some();
     let details = [
-        Some(headline(&status, record.mode).to_owned()),
+        Some(headline(&status, record.mode, desired).to_owned()),
         is_unattended.then(|| "waiting for a member to run this step".to_owned()),
         output.message,
         status.progress.as_ref().map(describe_progress),
@@ -74,7 +74,12 @@ pub(crate) fn of(snapshot: &Snapshot, desired: Option<&Desired>) -> Option<Box<I
     Some(Box::new(status))
 }
 
-fn headline(status: &ImportStatus, mode: ImportMode) -> &'static str {
+/// An attempt also ends as `Cancelled` when the next one is about to begin.
+fn is_abandoned(status: &ImportStatus, desired: Option<&Desired>) -> bool {
+    status.phase == ImportPhase::Cancelled && desired.is_none_or(|it| it.import_from.is_none())
+}
+
+fn headline(status: &ImportStatus, mode: ImportMode, desired: Option<&Desired>) -> &'static str {
     match status.phase {
         ImportPhase::Preflight if status.preflight_passed => "the preflight check has passed",
         ImportPhase::Preflight => "checking the source",
@@ -93,9 +98,10 @@ fn headline(status: &ImportStatus, mode: ImportMode) -> &'static str {
         ImportPhase::Completed => {
             "the import is complete. Later writes to the source are neither prevented nor copied"
         }
-        ImportPhase::Cancelled => {
+        ImportPhase::Cancelled if is_abandoned(status, desired) => {
             "the import was cancelled, so clients get no access. Delete the Database"
         }
+        ImportPhase::Cancelled => "starting a new attempt",
     }
 }
 
@@ -130,10 +136,12 @@ pub(crate) fn client_access_blocker(snapshot: &Snapshot, desired: &Desired) -> O
     let Some(status) = of(snapshot, Some(desired)) else {
         return Some(working(Reason::Importing, "the import has not started yet"));
     };
-    Some(match status.phase {
-        ImportPhase::Cancelled => stuck(Reason::ImportCancelled, status.message),
-        _ if status.blockers.is_empty() => working(Reason::Importing, status.message),
-        _ => stuck(Reason::ImportBlocked, status.message),
+    Some(if is_abandoned(&status, Some(desired)) {
+        stuck(Reason::ImportCancelled, status.message)
+    } else if status.blockers.is_empty() {
+        working(Reason::Importing, status.message)
+    } else {
+        stuck(Reason::ImportBlocked, status.message)
     })
 }
 

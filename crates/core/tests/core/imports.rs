@@ -180,6 +180,16 @@ fn a_new_attempt_cleans_up_first_and_drops_a_requested_cutover() {
 }
 
 #[test]
+fn a_new_attempt_is_never_reported_as_a_cancelled_import() {
+    let mut world = following();
+    world.edit(json!({"importFrom": {"attempt": 1}}));
+    world.until("the new attempt", |it| {
+        assert!(!it.condition("Ready").contains("cancelled"));
+        status(it).attempt == 1
+    });
+}
+
+#[test]
 fn a_deletion_waits_for_the_cleanup_although_the_users_secret_is_gone() {
     for skips in [false, true] {
         let mut world = following();
