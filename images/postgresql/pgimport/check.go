@@ -256,6 +256,13 @@ func (im *importer) checkStreaming(out *output) error {
 			"or the provider's replication role. For a Database, set logical_replication to true "+
 			"in its spec.config: %w", err)
 	}
+	_ = conn.Close(ctx)
+	// Only the missing password keeps a new leader from skipping changes (slots.go).
+	conn, err = pgconn.Connect(ctx, replicationConninfo()+" replication=database require_auth=!none")
+	if err != nil {
+		return fmt.Errorf("The source does not ask for the user's password, which a live import "+
+			"needs to survive a failover. Replace trust with scram-sha-256 in its pg_hba.conf: %w", err)
+	}
 	return conn.Close(ctx)
 }
 
