@@ -66,7 +66,8 @@ impl Network {
         format!("10.{}.{}.{}", self.subnet, number / 250, number % 250 + 1)
     }
 
-    /// Rewrites the hosts file to resolve exactly these pods and [`Self::services`].
+    /// Rewrites the hosts file to resolve exactly these pods, their headless Services and
+    /// [`Self::services`].
     ///
     /// # Errors
     ///
@@ -75,7 +76,11 @@ impl Network {
         let mut text = "127.0.0.1 localhost\n::1 localhost ip6-localhost\n".to_owned();
         for (pod, address) in pods {
             let in_dns = dns_name(pod).unwrap_or_default();
+            let (_, headless) = in_dns.split_once('.').unwrap_or_default();
             writeln!(text, "{address} {in_dns} {}", pod.name_any())?;
+            if !headless.is_empty() {
+                writeln!(text, "{address} {headless}")?;
+            }
         }
         for (name, address) in &self.services {
             writeln!(text, "{address} {name}")?;

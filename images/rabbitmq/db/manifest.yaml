@@ -13,7 +13,7 @@ ports:
   - {name: mqtts, port: 8883, purpose: client} # and 1883 while plaintext is allowed
   - {name: stomps, port: 61614, purpose: client} # and 61613
   - {name: streams, port: 5551, purpose: client} # and 5552
-  - {name: management, port: 15671, purpose: client} # and 15672
+  - {name: management, port: 15671, purpose: admin} # and 15672
   - {name: metrics, port: 15692, purpose: metrics}
   - {name: epmd, port: 4369, purpose: peer}
   - {name: distribution, port: 25672, purpose: peer}

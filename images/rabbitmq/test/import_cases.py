@@ -213,7 +213,7 @@ def test_connections():
 
 
 def test_another_database_without_tls_is_refused():
-    hosts = ["*.old-members.shop.svc.cluster.local", "old.shop.svc.cluster.local"]
+    hosts = ["old-members.shop.svc.cluster.local", "old.shop.svc.cluster.local"]
     step("check", "^0 .*spec.tls in old", host=hosts[1], allowedHosts=hosts, sslMode="disable")
     step("check", r'"output":{"blockers":\[\]', allowedHosts=["localhost", hosts[0]])
 

@@ -67,13 +67,14 @@ pub(super) fn access(
     };
     entries.insert("sslmode".to_owned(), ssl_mode.into());
     entries.insert("host".to_owned(), database_host(snapshot, &name).into());
-    let members = names::dns(
-        "*",
-        &name,
+    // Only the headless Service has the admin ports, because the main one can be exposed.
+    let headless = names::service_dns(
+        &names::members_service(&name),
         &desired.namespace,
         &snapshot.operator.cluster_domain,
     );
-    let mut hosts = vec![database_host(snapshot, &name), members];
+    let members = format!("*.{headless}");
+    let mut hosts = vec![database_host(snapshot, &name), members, headless];
     if desired.manifest.discovery.is_some() {
         let addresses = source.pods.iter().flat_map(|pod| pods::addresses(pod));
         hosts.extend(addresses.map(str::to_owned));

@@ -3,7 +3,7 @@
 use backlot_core::lifecycle::validate;
 use backlot_core::planning::build;
 use backlot_standard::manifest::PortPurpose;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::world::{Shape, World};
 
@@ -11,7 +11,7 @@ use crate::world::{Shape, World};
 fn an_image_without_open_ports_opens_none() {
     let mut image = Shape::Quorum.image();
     for port in &mut image.manifest.ports {
-        port.purpose = PortPurpose::Admin;
+        port.purpose = PortPurpose::Peer;
     }
     let snapshot = World::of(image, json!({})).snapshot();
     let desired = validate::check(&snapshot).unwrap();
@@ -20,6 +20,30 @@ fn an_image_without_open_ports_opens_none() {
     assert_eq!(rules.len(), 2);
     // A rule without `from` allows all sources.
     assert!(rules.iter().all(|rule| rule["from"].is_array()), "{policy}");
+}
+
+#[test]
+fn an_admin_port_is_open_to_the_namespace_and_never_exposed() {
+    let mut image = Shape::Quorum.with_tls_and_accounts();
+    image.manifest.ports.push(crate::world::from(
+        json!({"name": "console", "port": 9999, "purpose": "admin"}),
+    ));
+    let mut world = World::of(image, json!({"members": 3}));
+    world.edit(json!({"exposure": {"type": "LoadBalancer", "perMember": true, "sourceRanges": ["10.0.0.0/8"]}}));
+    world.settle();
+    let has_port = |it: &&Value| it.to_string().contains(r#""port":9999"#);
+
+    let services = json!(world.objects.services);
+    assert!(services.to_string().contains("LoadBalancer"));
+    let services = services.as_array().unwrap().iter().filter(has_port);
+    let names: Vec<_> = services.map(|it| &it["metadata"]["name"]).collect();
+    assert_eq!(names, ["orders-members"]);
+
+    let snapshot = world.snapshot();
+    let policy = build::network_policy(&validate::check(&snapshot).unwrap(), &snapshot.operator);
+    let rules = policy.body["spec"]["ingress"].as_array().unwrap();
+    let peers: Vec<_> = (rules.iter().filter(has_port).map(|it| &it["from"])).collect();
+    assert_eq!(peers, [&json!([{"podSelector": {}}])]);
 }
 
 #[test]

@@ -8,17 +8,15 @@ import amqp
 import broker
 from backup import STORING_EXCHANGES
 from import_definitions import default_queue_type, is_importable, target_type
-from import_source import Problem, SourceStream
+from import_source import Problem, SourceStream, headless_service
 from import_streams import last_entry
 
 CLASSIC_ARGUMENTS = {"x-max-priority", "x-queue-mode", "x-queue-version", "x-queue-master-locator"}
 
 
 def reject_plaintext_database(params):
-    """For `importFrom.databaseName`, the allowed hosts are that Database's Service and members."""
-    name, _, domain = params["host"].partition(".")
-    hosts = {params["host"], f"*.{name}-members.{domain}"}
-    if params["sslMode"] == "disable" and set(params.get("allowedHosts") or ()) == hosts:
+    if params["sslMode"] == "disable" and headless_service(params):
+        name = params["host"].partition(".")[0]
         raise Problem(
             f"Database {name} serves its management API and streams to other pods only with TLS. "
             f"Enable spec.tls in {name} to import from it."

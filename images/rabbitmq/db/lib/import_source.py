@@ -1,10 +1,11 @@
-"""Connections to the source of an import. All go to `host`, never to an advertised address."""
+"""Connections to the source of an import. None goes to an address that the source advertises."""
 
 import base64
 import contextlib
 import http.client
 import json
 import os
+import socket
 import ssl
 from urllib.parse import quote, unquote
 
@@ -21,6 +22,13 @@ class Problem(Exception):
     """Prevents a step. The message is for the user."""
 
 
+def headless_service(params):
+    """Returns the name that serves the management API if the source is a Database, else None."""
+    name, _, domain = params["host"].partition(".")
+    headless = f"{name}-members.{domain}"
+    return headless if headless in (params.get("allowedHosts") or ()) else None
+
+
 class Source:
     def __init__(self, params):
         self.host, self.port, self.user = params["host"], params["port"], params["username"]
@@ -31,6 +39,7 @@ class Source:
             self.password = file.read()
         self.authority = f"{directory}/ca.crt" if os.path.exists(f"{directory}/ca.crt") else None
         self.tls = None if self.ssl_mode == "disable" else self.tls_context()
+        self.management_host = headless_service(params) or self.host
         self.management_port = self.option("management-port", 15671 if self.tls else 15672)
         self.stream_port = self.option("stream-port", 5551 if self.tls else 5552)
         self.max_backlog_bytes = self.option("max-backlog-mib", 128) << 20
@@ -54,15 +63,17 @@ class Source:
 
     def get(self, *path, query="disable_stats=true"):
         """Reads from the management API, without following redirects."""
-        address, timeout = (self.host, self.management_port), TIMEOUT_SECONDS
-        if self.tls:
-            connection = http.client.HTTPSConnection(*address, timeout=timeout, context=self.tls)
-        else:
-            connection = http.client.HTTPConnection(*address, timeout=timeout)
+        connection = http.client.HTTPConnection(self.host, self.management_port)
         login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
         url = "/api/" + "/".join(quote(part, safe="") for part in path)
         try:
             with contextlib.closing(connection):
+                address = self.management_host, self.management_port
+                connection.sock = socket.create_connection(address, TIMEOUT_SECONDS)
+                if self.tls:  # A Database's certificate does not name its headless Service.
+                    connection.sock = self.tls.wrap_socket(
+                        connection.sock, server_hostname=self.host
+                    )
                 connection.request(
                     "GET", f"{url}?{query}", None, {"Authorization": f"Basic {login}"}
                 )

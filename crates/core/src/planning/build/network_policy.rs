@@ -1,6 +1,6 @@
-//! The `NetworkPolicy` for members. Applications can reach the client ports. The operator and
-//! backup pods can reach the agent port. Members can reach all ports. Many engines allow any
-//! connection to a peer port to modify data.
+//! The `NetworkPolicy` for members. Applications can reach the client ports, and pods in the same
+//! namespace the admin ports. The operator and backup pods can reach the agent port. Members can
+//! reach all ports. Many engines allow any connection to a peer port to modify data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
 use backlot_standard::layout::{AGENT_PORT, LINK_PORT, METRICS_PORT};
@@ -22,9 +22,13 @@ pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
         port.purpose == PortPurpose::Client
             || port.purpose == PortPurpose::Metrics && operator.monitor.is_none()
     };
-    let open = desired.manifest.ports.iter().filter(is_open);
-    let open: Vec<Value> = open
-        .map(|port| json!({"port": port.port, "protocol": port.protocol}))
+    let entry = |port: &Port| json!({"port": port.port, "protocol": port.protocol});
+    let ports = || desired.manifest.ports.iter();
+    let admin = ports().filter(|it| it.purpose == PortPurpose::Admin);
+    let admin: Vec<Value> = admin.map(entry).collect();
+    let open: Vec<Value> = ports()
+        .filter(is_open)
+        .map(entry)
         .chain(
             operator
                 .monitor
@@ -41,6 +45,8 @@ pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
         .collect();
     // To Kubernetes an empty list of ports means every port.
     let to_open = (!open.is_empty()).then(|| json!({"ports": open}));
+    let to_admin =
+        (!admin.is_empty()).then(|| json!({"from": [{"podSelector": {}}], "ports": admin}));
     let between_members = json!({"from": [{"podSelector": members}]});
     let from_operator = json!({
         "from": [{
@@ -53,6 +59,7 @@ pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
     });
     let ingress: Vec<Value> = to_open
         .into_iter()
+        .chain(to_admin)
         .chain([between_members, from_operator])
         .collect();
     Object::new(
