@@ -200,9 +200,18 @@ impl Source {
     pub fn switch_to(&self, target: &Database) -> Result<Duration> {
         let stopped = Instant::now();
         self.run("stop")?;
-        import(target, "cutover --writes-stopped")?;
-        wait_for("a write", LIMIT, || self.run_at(target, "probe").map(Some))?;
-        Ok(stopped.elapsed())
+        let probe = || self.run_at(target, "probe").map(|_| stopped.elapsed());
+        // Applications can connect as soon as the binding exists, before the command returns.
+        let early = std::thread::scope(|scope| {
+            let cutover = scope.spawn(|| import(target, "cutover --writes-stopped"));
+            let early = wait_for("the cutover", LIMIT, || {
+                let gap = probe().ok();
+                Ok((gap.is_some() || cutover.is_finished()).then_some(gap))
+            });
+            cutover.join().ok().context("the cutover has panicked")??;
+            early
+        })?;
+        early.map_or_else(|| wait_for("a write", LIMIT, || probe().map(Some)), Ok)
     }
 
     /// Imports while the application writes, and deletes the importing pod in each phase.

@@ -82,7 +82,29 @@ func (im *importer) compare() (output, error) {
 	if err := im.requireNoLosses(); err != nil {
 		return output{}, err
 	}
+	if err := im.vacuumStreamed(); err != nil {
+		return output{}, err
+	}
 	return output{}, im.compareStreamed()
+}
+
+// vacuumStreamed does the first vacuum of the copied tables, which rewrites every page and logs it.
+// Autovacuum would otherwise compete with the cutover and with the applications' first queries.
+// Tables that it has already processed take almost no time.
+func (im *importer) vacuumStreamed() error {
+	if !isLive() {
+		return nil
+	}
+	for _, it := range filterTables(im.Tables, true) {
+		reportProgress(output{Message: "vacuuming " + it.Name})
+		if err := im.owner.exec("vacuum (truncate false) " + it.Name); err != nil {
+			return fmt.Errorf("cannot vacuum %s: %w", it.Name, err)
+		}
+	}
+	if err := im.analyze(); err != nil {
+		return err
+	}
+	return im.admin.exec("checkpoint")
 }
 
 // uncompared returns the streamed tables that this cutover has not compared since their last

@@ -146,10 +146,13 @@ func (im *importer) copyTables() error {
 		}
 		progress.DoneBytes += it.Bytes
 	}
-	if !im.Copied {
-		return im.finishCopy()
+	if isLive() {
+		return nil
 	}
-	return nil
+	if err := im.finishCopy(); err != nil {
+		return err
+	}
+	return im.analyze()
 }
 
 func (im *importer) copyTable(it table) error {

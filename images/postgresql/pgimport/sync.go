@@ -8,8 +8,12 @@ import (
 	"time"
 )
 
-// How long replication counts as failing after an error. Failed workers restart sooner.
-const errorMemory = 8 * time.Second
+const (
+	// How long replication counts as failing after an error. Failed workers restart sooner.
+	errorMemory = 8 * time.Second
+	// How long one call watches the initial copy. Its end goes unnoticed between two calls.
+	copyWatchTime = 20 * time.Second
+)
 
 func (im *importer) sync() (out output, err error) {
 	if err = im.begin(); err != nil {
@@ -36,7 +40,7 @@ func (im *importer) sync() (out output, err error) {
 	if im.Copied {
 		return output{Copied: true, Lag: &lag}, nil
 	}
-	out, isComplete, err := im.copyProgress()
+	out, isComplete, err := im.awaitCopy()
 	if err != nil || !isComplete {
 		return out, err
 	}
@@ -202,6 +206,16 @@ func (im *importer) requireConnection() error {
 		"leader's log has the error")
 }
 
+func (im *importer) awaitCopy() (output, bool, error) {
+	for deadline := time.Now().Add(copyWatchTime); ; time.Sleep(500 * time.Millisecond) {
+		out, isComplete, err := im.copyProgress()
+		if err != nil || isComplete || time.Now().After(deadline) {
+			return out, isComplete, err
+		}
+		reportProgress(out)
+	}
+}
+
 // copyProgress measures against the source's sizes, which include dead rows.
 func (im *importer) copyProgress() (out output, isComplete bool, err error) {
 	unfinished, err := value[map[string]int64](im.subscriber, `select
@@ -227,10 +241,12 @@ func (im *importer) finishCopy() error {
 	if err != nil {
 		return err
 	}
-	reportProgress(output{Message: "collecting planner statistics"})
-	if err := im.owner.exec("analyze"); err != nil {
-		return err
-	}
 	im.Copied = true
 	return im.save()
+}
+
+// analyze runs in the cutover, so that the applications start with current statistics.
+func (im *importer) analyze() error {
+	reportProgress(output{Message: "collecting planner statistics"})
+	return im.owner.exec("analyze")
 }
