@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import re
+import socket
 import ssl
 import subprocess
 import sys
@@ -216,6 +217,22 @@ def test_another_database_without_tls_is_refused():
     hosts = ["old-members.shop.svc.cluster.local", "old.shop.svc.cluster.local"]
     step("check", "^0 .*spec.tls in old", host=hosts[1], allowedHosts=hosts, sslMode="disable")
     step("check", r'"output":{"blockers":\[\]', allowedHosts=["localhost", hosts[0]])
+
+
+def test_a_partitioned_source_is_refused():
+    get, nodes = Source.get, [{"running": True}, {"running": False}]
+    partitioned = lambda it, *path, **query: nodes if "nodes" in path else get(it, *path, **query)
+    with patch.object(Source, "get", partitioned):
+        assert "1 of the source's 2" in Import(PARAMS | {"step": "check"}).check()["blockers"][0]
+    # The headless Service of a Database has two addresses, and one member sees only itself.
+    source, resolve = Source(PARAMS), socket.getaddrinfo
+    source.management_host = "members"
+    for addresses in ["127.0.0.1"], ["127.0.0.1", "127.0.0.2"]:
+        lookup = lambda _, *rest, hosts=addresses, **options: [
+            it for host in hosts for it in resolve(host, *rest, **options)
+        ]
+        with patch("socket.getaddrinfo", lookup):
+            assert source.count_nodes() == (1, len(addresses))
 
 
 def test_preflight_needs_no_quorum():

@@ -50,7 +50,8 @@ def read_node(session, tables):
         counts = {(keyspace, table): count for keyspace, table, count in run(query)}
     except Unauthorized:
         raise Blocked(
-            "table system_views.local_write_latency is not readable. Grant SELECT on that table, "
+            "table system_views.local_write_latency is not readable. Grant SELECT on that table "
+            "(on ALL KEYSPACES if the source's version does not allow that), "
             f"or connect as a superuser. {OPT_OUT}"
         ) from None
     # A restart resets the counts and changes the generation. TRUNCATE is not counted.

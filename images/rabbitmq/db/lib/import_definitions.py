@@ -63,6 +63,7 @@ class Definitions:
     """`found` has the source's objects, and `wanted` their form in this Database, by section."""
 
     def __init__(self, source):
+        source.require_all_nodes()
         self.found = found = {it: user_defined(it, source.list(it)) for it in FIELDS}
         self.queues = [it for it in found["queues"] if it["type"] != "stream"]
         queues = [

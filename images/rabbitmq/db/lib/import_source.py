@@ -87,8 +87,28 @@ class Source:
             ) from error
         raise Problem(
             f"The source returned status {response.status} for {url}. Check the password, and that "
-            f"{self.user} has the tag policymaker and access to the virtual host {self.vhost}."
+            f"{self.user} has the tags policymaker and monitoring, and access to the virtual host "
+            f"{self.vhost}."
         )
+
+    def count_nodes(self):
+        """Returns how many nodes the responding one can reach, and how many the cluster has."""
+        if self.management_host == self.host:
+            nodes = self.get("nodes", query="columns=name,running")
+            return sum(it["running"] for it in nodes), len(nodes)
+        # A Database's user cannot list nodes. The headless Service includes unready members.
+        states = (it["cluster_state"] for it in self.get("vhosts") if it["name"] == self.vhost)
+        pods = socket.getaddrinfo(self.management_host, None, type=socket.SOCK_STREAM)
+        return sum(it == "running" for it in next(states, {}).values()), len(set(pods))
+
+    def require_all_nodes(self):
+        """A partitioned node responds with outdated definitions, which can omit whole queues."""
+        reachable, total = self.count_nodes()
+        if reachable < total:
+            raise Problem(
+                f"Only {reachable} of the source's {total} nodes are running and connected, so its "
+                "list of queues can be outdated. Restore or remove the other nodes."
+            )
 
     def list(self, section, **options):
         return self.get(section, self.vhost, **options)
