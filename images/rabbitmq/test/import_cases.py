@@ -20,6 +20,7 @@ sys.path.insert(0, "/db/lib")
 import batches
 import broker
 from import_checks import queue_warnings
+from import_definitions import Definitions
 from import_source import Source, SourceStream
 from import_steps import Import
 
@@ -223,7 +224,10 @@ def test_a_partitioned_source_is_refused():
     get, nodes = Source.get, [{"running": True}, {"running": False}]
     partitioned = lambda it, *path, **query: nodes if "nodes" in path else get(it, *path, **query)
     with patch.object(Source, "get", partitioned):
-        assert "1 of the source's 2" in Import(PARAMS | {"step": "check"}).check()["blockers"][0]
+        assert "only 1 of 2 nodes" in Import(PARAMS | {"step": "check"}).check()["blockers"][0]
+    with patch("socket.create_connection", wraps=socket.create_connection) as connect:
+        Definitions(Source(PARAMS))
+    assert [it.args[0][0] for it in connect.call_args_list].count("localhost") == 1
     # The headless Service of a Database has two addresses, and one member sees only itself.
     source, resolve = Source(PARAMS), socket.getaddrinfo
     source.management_host = "members"

@@ -63,8 +63,9 @@ class Definitions:
     """`found` has the source's objects, and `wanted` their form in this Database, by section."""
 
     def __init__(self, source):
-        source.require_all_nodes()
-        self.found = found = {it: user_defined(it, source.list(it)) for it in FIELDS}
+        with source.same_node():
+            source.require_all_nodes()
+            self.found = found = {it: user_defined(it, source.list(it)) for it in FIELDS}
         self.queues = [it for it in found["queues"] if it["type"] != "stream"]
         queues = [
             {**it, "arguments": {**it["arguments"], "x-queue-type": target_type(it)}}

@@ -39,6 +39,7 @@ class Source:
             self.password = file.read()
         self.authority = f"{directory}/ca.crt" if os.path.exists(f"{directory}/ca.crt") else None
         self.tls = None if self.ssl_mode == "disable" else self.tls_context()
+        self.connection = None
         self.management_host = headless_service(params) or self.host
         self.management_port = self.option("management-port", 15671 if self.tls else 15672)
         self.stream_port = self.option("stream-port", 5551 if self.tls else 5552)
@@ -61,23 +62,38 @@ class Source:
             context.load_default_certs()
         return context
 
+    @contextlib.contextmanager
+    def same_node(self):
+        """Sends the block's requests over one connection, so that one node responds to all."""
+        is_outermost = not self.connection
+        if is_outermost:
+            self.connection = http.client.HTTPConnection(self.host, self.management_port)
+        try:
+            yield
+        finally:
+            if is_outermost:
+                self.connection.close()
+                self.connection = None
+
+    def connect(self):
+        address = self.management_host, self.management_port
+        sock = self.connection.sock = socket.create_connection(address, TIMEOUT_SECONDS)
+        if self.tls:  # A Database's certificate does not name its headless Service.
+            self.connection.sock = self.tls.wrap_socket(sock, server_hostname=self.host)
+        self.connection.auto_open = False
+
     def get(self, *path, query="disable_stats=true"):
         """Reads from the management API, without following redirects."""
-        connection = http.client.HTTPConnection(self.host, self.management_port)
         login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
         url = "/api/" + "/".join(quote(part, safe="") for part in path)
         try:
-            with contextlib.closing(connection):
-                address = self.management_host, self.management_port
-                connection.sock = socket.create_connection(address, TIMEOUT_SECONDS)
-                if self.tls:  # A Database's certificate does not name its headless Service.
-                    connection.sock = self.tls.wrap_socket(
-                        connection.sock, server_hostname=self.host
-                    )
-                connection.request(
+            with self.same_node():
+                if self.connection.auto_open:
+                    self.connect()
+                self.connection.request(
                     "GET", f"{url}?{query}", None, {"Authorization": f"Basic {login}"}
                 )
-                response = connection.getresponse()
+                response = self.connection.getresponse()
                 if response.status == 200:
                     return json.loads(response.read(MAX_RESPONSE_BYTES))
         except (OSError, ValueError, http.client.HTTPException) as error:
@@ -106,8 +122,8 @@ class Source:
         reachable, total = self.count_nodes()
         if reachable < total:
             raise Problem(
-                f"Only {reachable} of the source's {total} nodes are running and connected, so its "
-                "list of queues can be outdated. Restore or remove the other nodes."
+                f"The responding source node reaches only {reachable} of {total} nodes, so its "
+                "list of queues can be outdated. Start all nodes, and restore their connections."
             )
 
     def list(self, section, **options):
