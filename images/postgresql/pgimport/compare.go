@@ -4,6 +4,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -17,6 +18,8 @@ const (
 	lockNotAvailable = "55P03"
 	// How long to wait without progress for replication or for a lock.
 	stallTimeout = 30 * time.Second
+	// How long the source's standbys may take to confirm a commit.
+	confirmationTimeout = 10 * time.Second
 	// How long a table's writers wait for replication to catch up.
 	maxPause      = time.Second
 	queryCanceled = "57014"
@@ -58,6 +61,31 @@ func (im *importer) awaitReplication(limit time.Duration, isExtensible bool) err
 	}
 }
 
+// requireConfirmedCommit detects a former primary whose synchronous standbys have left it in a
+// failover. Without synchronous replication, one server cannot know that it was replaced.
+func requireConfirmedCommit() error {
+	s, err := connectSource()
+	defer s.close()
+	if err != nil {
+		return err
+	}
+	isSynchronous, err := value[bool](s, "select current_setting('synchronous_standby_names') <> ''")
+	if err != nil || !isSynchronous {
+		return err
+	}
+	// statement_timeout does not limit the wait for a standby.
+	limited, cancel := context.WithTimeout(ctx, confirmationTimeout)
+	defer cancel()
+	_, err = s.Exec(limited, "reset synchronous_commit; "+
+		"select pg_logical_emit_message(true, '"+staging+"', '')")
+	if limited.Err() != nil {
+		return errors.New("the source's synchronous standbys do not confirm its commits, so " +
+			"another server may have newer data. Check that the Secret's host is the current " +
+			"primary, and see pg_stat_replication there")
+	}
+	return err
+}
+
 // resume connects for a step of the cutover.
 func (im *importer) resume() error {
 	if err := im.begin(); err != nil {
@@ -66,7 +94,7 @@ func (im *importer) resume() error {
 	if im.ID != param("ID") || isLive() && !im.Copied {
 		return refuse("the initial copy is incomplete")
 	}
-	if err := im.connectStaging(); err != nil {
+	if err := errors.Join(requireConfirmedCommit(), im.connectStaging()); err != nil {
 		return err
 	}
 	if err := errors.Join(im.suspendRules(), im.requireSameSchema()); err != nil || !isLive() {
@@ -82,29 +110,10 @@ func (im *importer) compare() (output, error) {
 	if err := im.requireNoLosses(); err != nil {
 		return output{}, err
 	}
-	if err := im.vacuumStreamed(); err != nil {
+	if err := im.prepareForQueries(); err != nil {
 		return output{}, err
 	}
 	return output{}, im.compareStreamed()
-}
-
-// vacuumStreamed does the first vacuum of the copied tables, which rewrites every page and logs it.
-// Autovacuum would otherwise compete with the cutover and with the applications' first queries.
-// Tables that it has already processed take almost no time.
-func (im *importer) vacuumStreamed() error {
-	if !isLive() {
-		return nil
-	}
-	for _, it := range filterTables(im.Tables, true) {
-		reportProgress(output{Message: "vacuuming " + it.Name})
-		if err := im.owner.exec("vacuum (truncate false) " + it.Name); err != nil {
-			return fmt.Errorf("cannot vacuum %s: %w", it.Name, err)
-		}
-	}
-	if err := im.analyze(); err != nil {
-		return err
-	}
-	return im.admin.exec("checkpoint")
 }
 
 // uncompared returns the streamed tables that this cutover has not compared since their last

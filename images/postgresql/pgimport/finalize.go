@@ -152,7 +152,8 @@ func (im *importer) copyTables() error {
 	if err := im.finishCopy(); err != nil {
 		return err
 	}
-	return im.analyze()
+	reportProgress(output{Message: "collecting planner statistics"})
+	return im.owner.exec("analyze")
 }
 
 func (im *importer) copyTable(it table) error {

@@ -44,7 +44,10 @@ func (im *importer) sync() (out output, err error) {
 	if err != nil || !isComplete {
 		return out, err
 	}
-	return output{Copied: true, Lag: &lag}, im.finishCopy()
+	if err = im.finishCopy(); err != nil {
+		return out, err
+	}
+	return output{Copied: true, Lag: &lag}, startVacuum()
 }
 
 // prepare copies the schema. The digests are read first, so that they reveal concurrent DDL.
@@ -243,10 +246,4 @@ func (im *importer) finishCopy() error {
 	}
 	im.Copied = true
 	return im.save()
-}
-
-// analyze runs in the cutover, so that the applications start with current statistics.
-func (im *importer) analyze() error {
-	reportProgress(output{Message: "collecting planner statistics"})
-	return im.owner.exec("analyze")
 }
