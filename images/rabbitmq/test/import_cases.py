@@ -239,6 +239,11 @@ def test_a_partitioned_source_is_refused():
             assert source.count_nodes() == (1, len(addresses))
 
 
+def test_a_proxy_without_keep_alive_is_refused():
+    with patch("http.client.HTTPResponse._check_close", return_value=True):
+        assert "keep-alive" in Import(PARAMS | {"step": "check"}).check()["blockers"][0]
+
+
 def test_preflight_needs_no_quorum():
     with patch("broker.cluster_nodes", return_value={"first": True, "joining": False}):
         assert Import(PARAMS | {"step": "check"}).check()["blockers"] == []

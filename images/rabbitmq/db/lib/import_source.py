@@ -96,6 +96,12 @@ class Source:
                 response = self.connection.getresponse()
                 if response.status == 200:
                     return json.loads(response.read(MAX_RESPONSE_BYTES))
+        except http.client.NotConnected as error:
+            raise Problem(
+                f"Port {self.management_port} of the source closes the connection after each "
+                "response, so the responses can come from different nodes. Enable HTTP keep-alive "
+                "in its proxy, or set the Secret's key host to the address of one node."
+            ) from error
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise Problem(
                 f"Cannot read {url} from port {self.management_port} of the source: {error}. Check "
