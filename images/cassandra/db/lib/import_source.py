@@ -18,6 +18,7 @@ from cassandra.query import SimpleStatement
 from sdk import env, request
 
 OPTIONS = request()["params"].get("options") or {}
+KEYSPACES = set(OPTIONS.get("keyspaces", "").replace(",", " ").split())
 SKIPS_WRITE_CHECK = OPTIONS.get("skipWriteCheck") == "true"
 FOLDER = f"{env['DB_SECRETS']}/import"
 LEVELS = ("ALL", "QUORUM", "LOCAL_QUORUM")
@@ -151,10 +152,14 @@ class Source:
     def selected_rows(self, table):
         return [it for it in self.run(f"SELECT * FROM {table}") if it[0] in self.keyspaces]
 
+    @staticmethod
+    def selects(keyspace):
+        return keyspace in KEYSPACES if KEYSPACES else not keyspaces.is_internal(keyspace)
+
     def select_keyspaces(self):
         names = {it for (it,) in self.run("SELECT keyspace_name FROM system_schema.keyspaces")}
         names = {it for it in names if not keyspaces.is_internal(it)}
-        selected = set(OPTIONS.get("keyspaces", "").replace(",", " ").split()) or names
+        selected = KEYSPACES or names
         if missing := selected - names:
             raise Blocked(
                 f"keyspace {min(missing)} is missing or has a reserved name. Correct the Secret's "

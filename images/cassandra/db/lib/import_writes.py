@@ -63,20 +63,31 @@ def read_node(session, tables):
     return node.host_id, list(run("SELECT * FROM system.peers_v2")), marks
 
 
+def read_columns(session, source):
+    query = "SELECT keyspace_name, table_name, column_name FROM system_schema.columns"
+    return {".".join(it) for it in session.execute(query) if source.selects(it.keyspace_name)}
+
+
 def write_marks(source):
     """Maps each table to a value that changes when any node applies a write to it."""
     if SKIPS_WRITE_CHECK:
         return {}
     host_id, peers, marks = read_node(source.session, source.tables)
-    nodes = {host_id: marks}
+    nodes, columns = {host_id: marks}, read_columns(source.session, source)
     for peer in (it for it in peers if it.tokens):  # the other nodes store no rows
         with (session := connect_peer(peer)).cluster:
             host_id, _, marks = read_node(session, source.tables)
+            omitted = read_columns(session, source) - columns
         if host_id != peer.host_id:
             raise Blocked(
                 f"the source announces {peer.native_address} as the address of node "
                 f"{peer.host_id}, but another node responds. Correct its broadcast_rpc_address. "
                 f"{OPT_OUT}"
+            )
+        if omitted:  # a partitioned node's own view of its peers would not reveal this
+            raise Blocked(
+                f"the source's node {peer.native_address} has the column {min(omitted)}, which the "
+                "Secret's host lacks. Restore the schema agreement; see nodetool describecluster"
             )
         nodes[host_id] = marks
     return {it: {host_id: marks[it] for host_id, marks in nodes.items()} for it in source.tables}
