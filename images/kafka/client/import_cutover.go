@@ -72,9 +72,36 @@ func (c *catalog) logEnds() (offsets, error) {
 	return ends, nil
 }
 
+// requireSameLeaders detects a broker that has lost its controller. It keeps serving its former
+// partitions, without the records and the commits that their new leaders have accepted.
+func (c *catalog) requireSameLeaders() error {
+	leaders := map[partitionKey]int32{} // as reported by the first broker that knows the partition
+	for _, broker := range append(c.client.SeedBrokers(), c.client.DiscoveredBrokers()...) {
+		metadata, err := kmsg.NewPtrMetadataRequest().RequestWith(background, broker)
+		if err != nil {
+			return fmt.Errorf("cannot reach all brokers of the source: %w", err)
+		}
+		for _, topic := range metadata.Topics {
+			for _, it := range topic.Partitions {
+				key := partitionKey{*topic.Topic, it.Partition}
+				if leader, isKnown := leaders[key]; isKnown && leader != it.Leader {
+					return key.wrap(fmt.Errorf("the source's brokers disagree about the leader (%d "+
+						"or %d). Reconnect the broker that has lost its controller, or set the "+
+						"Secret's key host to another broker", leader, it.Leader))
+				}
+				leaders[key] = it.Leader
+			}
+		}
+	}
+	return nil
+}
+
 func (i *importer) observe() (now observation, err error) {
 	err = retryTransient(func() (err error) {
 		if err = i.listSource(); err != nil {
+			return err
+		}
+		if err = i.source.requireSameLeaders(); err != nil {
 			return err
 		}
 		if now.ends, err = i.source.logEnds(); err != nil {
@@ -139,6 +166,9 @@ func (i *importer) awaitCheckpoint() {
 
 func (i *importer) compare() error {
 	if err := i.sync(); err != nil {
+		return err
+	}
+	if err := retryTransient(i.source.requireSameLeaders); err != nil {
 		return err
 	}
 	_, _, invalid := i.finalConfigs()
