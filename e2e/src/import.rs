@@ -16,9 +16,11 @@
 //! | `leftovers` | Prints what an import has created at the source. |
 //! | `dump-and-restore` | Copies the source's data with the engine's own tools, for benchmarks. |
 
-use std::time::{Duration, Instant};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::Stdio;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 pub use backlot_standard::import::ImportMode;
 use serde_json::{Value, json};
 
@@ -29,6 +31,8 @@ use crate::profile::Profile;
 
 /// Name of the source's pod, Service and Secret.
 const NAME: &str = "legacy";
+/// Shell command that prints the Unix time in seconds.
+const NOW: &str = "date +%s.%N";
 
 /// Whether the database type has a source image.
 pub fn has_source(profile: &Profile) -> bool {
@@ -72,6 +76,20 @@ pub fn wait_for_phase(target: &Database, phases: &str) -> Result<Value> {
         ensure!(is_reached, "{}", it["status"]["summary"]);
         Ok(it["status"].clone())
     })
+}
+
+/// Returns the shell commands that point `/legacy` to the Database with this binding Secret.
+fn address_target(binding: &Value) -> String {
+    let entries = binding["data"].as_object().into_iter().flatten();
+    let files: Vec<_> = entries
+        .map(|(key, it)| format!("echo {it} | base64 -d > {key}"))
+        .collect();
+    format!(
+        "export TARGET_BINDING=/tmp/binding; mkdir -p $TARGET_BINDING
+        (cd $TARGET_BINDING; {}; cp ca.crt /tmp/target.crt || true)
+        export TARGET_URI=\"$(cat $TARGET_BINDING/uri)\"",
+        files.join("; ")
+    )
 }
 
 impl Source {
@@ -151,16 +169,7 @@ impl Source {
             .kubectl
             .get("secret", target.binding())?
             .context("no binding")?;
-        let entries = binding["data"].as_object().into_iter().flatten();
-        let files: Vec<_> = entries
-            .map(|(key, it)| format!("echo {it} | base64 -d > {key}"))
-            .collect();
-        let script = format!(
-            "export TARGET_BINDING=/tmp/binding; mkdir -p $TARGET_BINDING
-            (cd $TARGET_BINDING; {}; cp ca.crt /tmp/target.crt)
-            TARGET_URI=$(cat $TARGET_BINDING/uri) /legacy {command}",
-            files.join("; ")
-        );
+        let script = format!("{}; /legacy {command}", address_target(&binding));
         self.kubectl.run(&["exec", NAME, "--", "sh", "-c", &script])
     }
 
@@ -191,27 +200,54 @@ impl Source {
         Ok(target)
     }
 
-    /// Stops the application and completes the cutover. Returns the time until the target's first
-    /// write.
+    /// Stops the application and completes the cutover. Returns the time from the signal that stops
+    /// the application until the target's first write, both by the clock of the source's pod.
     ///
     /// # Errors
     ///
     /// Fails if the cutover fails or the application has had an error.
     pub fn switch_to(&self, target: &Database) -> Result<Duration> {
-        let stopped = Instant::now();
-        self.run("stop")?;
-        let probe = || self.run_at(target, "probe").map(|_| stopped.elapsed());
-        // Applications can connect as soon as the binding exists, before the command returns.
-        let early = std::thread::scope(|scope| {
+        // Like an application's pod, this shell is already running when the binding arrives.
+        let mut application = (self
+            .kubectl
+            .command(&["exec", "-i", NAME, "--", "sh", "-e"]))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+        let mut script = application.stdin.take().context("no input")?;
+        let output = BufReader::new(application.stdout.take().context("no output")?);
+        let mut times = output.lines().map(|it| Ok(it?.parse::<f64>()?));
+        let mut next_time = |failure| times.next().unwrap_or_else(|| Err(anyhow!("{failure}")));
+
+        writeln!(
+            script,
+            "now=$({NOW}); /legacy stop >&2 < /dev/null; echo $now"
+        )?;
+        let stopped = next_time("the application had an error")?;
+        std::thread::scope(|scope| {
             let cutover = scope.spawn(|| import(target, "cutover --writes-stopped"));
-            let early = wait_for("the cutover", LIMIT, || {
-                let gap = probe().ok();
-                Ok((gap.is_some() || cutover.is_finished()).then_some(gap))
-            });
-            cutover.join().ok().context("the cutover has panicked")??;
-            early
+            let binding = self.kubectl.watch_until("secrets", LIMIT, |secret| {
+                if secret["metadata"]["name"] == target.binding() {
+                    return Ok(Some(secret.clone()));
+                }
+                ensure!(cutover.is_finished(), "the binding does not exist");
+                self.kubectl.get("secret", target.binding())
+            })?;
+            if let Some(binding) = &binding {
+                let limit = LIMIT.as_secs();
+                let probe = "until /legacy probe; do sleep 0.05; done";
+                writeln!(script, "{}", address_target(binding))?;
+                writeln!(
+                    script,
+                    "timeout {limit} sh -c '{probe}' >&2 < /dev/null; {NOW}"
+                )?;
+            }
+            drop(script);
+            cutover.join().ok().context("the cutover has panicked")?
         })?;
-        early.map_or_else(|| wait_for("a write", LIMIT, || probe().map(Some)), Ok)
+        let resumed = next_time("the target accepts no write")?;
+        application.wait()?;
+        Ok(Duration::try_from_secs_f64(resumed - stopped)?)
     }
 
     /// Imports while the application writes, and deletes the importing pod in each phase.
