@@ -44,6 +44,7 @@ has_peers_passwords() {
     and it like 'backlot.cluster=%' and it <> 'backlot.cluster=$DB_CLUSTER_UID'") || exit 31
   [ "$marks" != 0 ]
 }
+is_blue_green() { [ "$(setting blue_green_source false)" = true ]; }
 # hba: prints pg_hba.conf. The peer connects from 127.3.0.1, and only for replication.
 hba() {
   ! serves || echo "host replication $LINK_USER 127.3.0.1/32 scram-sha-256"
@@ -53,7 +54,7 @@ hba() {
   writes || ! serves || echo "host replication $LINK_USER all scram-sha-256"
   ! is_copy || echo "host replication,postgres $LINK_USER all scram-sha-256"
   [ -z "${DB_LINK_ROLE-}" ] || echo "host all $LINK_USER all reject"
-  ! $is_blue_green || echo 'host app replication all scram-sha-256'
+  ! is_blue_green || echo 'host app replication all scram-sha-256'
   cat /db/pg_hba.conf
 }
 # configuration: writes postgresql.conf, pg_hba.conf and user_hba.conf to $DB_SCRATCH, and validates
@@ -61,9 +62,8 @@ hba() {
 configuration() {
   [ "$memory" -ge $((128 * MIB)) ] || fail 20 TooLittleMemory \
     "PostgreSQL needs at least 128Mi of memory. Raise spec.resources.limits.memory"
-  is_blue_green=$(setting blue_green_source false)
   is_logical=$(setting logical_replication false)
-  ! $is_blue_green || is_logical=true
+  ! is_blue_green || is_logical=true
   hba > "$DB_SCRATCH/pg_hba.conf"
   allowed_clients=$(setting allowed_clients)
   { [ -z "$allowed_clients" ] || pgmember client-rules; } > "$DB_SCRATCH/user_hba.conf" ||
