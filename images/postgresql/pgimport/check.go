@@ -29,7 +29,16 @@ const pathDependentFunctions = `select distinct p.oid::regproc::text
 	where lanname in ('sql', 'plpgsql') and prosqlbody is null
 		and coalesce(proconfig::text, '') !~ 'search_path=' `
 
+// The cutover uses this function to flush the source's WAL, and to get a standby's confirmation.
+const (
+	deniedMessageFunction = `select oid::regprocedure::text from pg_proc
+		where proname = 'pg_logical_emit_message' and proargtypes[2] = 'text'::regtype
+			and not has_function_privilege(oid, 'execute') and `
+	grantMessageFunction = "The source's user cannot call %s. Grant it EXECUTE on that function"
+)
+
 var blockers = []rule{
+	{deniedMessageFunction + isSynchronous, grantMessageFunction},
 	// The comparison does not cover generated columns, which this server computes again.
 	{pathDependentFunctions + `and classid = 'pg_attrdef'::regclass
 		and objid in (select d.oid from pg_attrdef d
@@ -64,6 +73,7 @@ var blockers = []rule{
 }
 
 var liveBlockers = []rule{
+	{deniedMessageFunction + "not " + isSynchronous, grantMessageFunction},
 	{"select setting from pg_settings where name = 'wal_level' and setting <> 'logical'",
 		"The source's wal_level is %s. Set it to logical and restart the source, or set " +
 			"spec.importFrom.mode to Offline"},
@@ -78,6 +88,8 @@ var liveBlockers = []rule{
 }
 
 var warnings = []rule{
+	{"select (expected - connected)::text from (" + standbysQuery + ") s where expected > connected",
+		"Standbys of the source are disconnected (%s). If one was promoted, use its host instead"},
 	{pathDependentFunctions + "and classid = 'pg_class'::regclass",
 		"Since PostgreSQL 17, ANALYZE and REINDEX fail if the index functions %s use unqualified " +
 			"names. Run ALTER FUNCTION with SET search_path"},
@@ -128,6 +140,9 @@ var searchPathBlockers = []rule{{`select 'the schema ' || quote_ident(nspname)
 		"path. Set search_path in spec.config to the schemas that your applications use"}}
 
 var liveWarnings = []rule{
+	{"select name from pg_settings where name = 'synchronous_standby_names' and setting ~ '[*]'",
+		"The import would count as a synchronous standby, so a failover at the source could lose " +
+			"commits. Replace * in %s with the standbys' names"},
 	// Upstream commit "Fix xmin advancement during fast_forward decoding", released in May 2025.
 	{`select current_setting('server_version')
 		from cast(current_setting('server_version_num') as int) v

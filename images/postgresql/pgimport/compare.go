@@ -4,7 +4,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -18,8 +17,6 @@ const (
 	lockNotAvailable = "55P03"
 	// How long to wait without progress for replication or for a lock.
 	stallTimeout = 30 * time.Second
-	// How long the source's standbys may take to confirm a commit.
-	confirmationTimeout = 10 * time.Second
 	// How long a table's writers wait for replication to catch up.
 	maxPause      = time.Second
 	queryCanceled = "57014"
@@ -61,31 +58,6 @@ func (im *importer) awaitReplication(limit time.Duration, isExtensible bool) err
 	}
 }
 
-// requireConfirmedCommit detects a former primary whose synchronous standbys have left it in a
-// failover. Without synchronous replication, one server cannot know that it was replaced.
-func requireConfirmedCommit() error {
-	s, err := connectSource()
-	defer s.close()
-	if err != nil {
-		return err
-	}
-	isSynchronous, err := value[bool](s, "select current_setting('synchronous_standby_names') <> ''")
-	if err != nil || !isSynchronous {
-		return err
-	}
-	// statement_timeout does not limit the wait for a standby.
-	limited, cancel := context.WithTimeout(ctx, confirmationTimeout)
-	defer cancel()
-	_, err = s.Exec(limited, "reset synchronous_commit; "+
-		"select pg_logical_emit_message(true, '"+staging+"', '')")
-	if limited.Err() != nil {
-		return errors.New("the source's synchronous standbys do not confirm its commits, so " +
-			"another server may have newer data. Check that the Secret's host is the current " +
-			"primary, and see pg_stat_replication there")
-	}
-	return err
-}
-
 // resume connects for a step of the cutover.
 func (im *importer) resume() error {
 	if err := im.begin(); err != nil {
@@ -94,7 +66,10 @@ func (im *importer) resume() error {
 	if im.ID != param("ID") || isLive() && !im.Copied {
 		return refuse("the initial copy is incomplete")
 	}
-	if err := errors.Join(requireConfirmedCommit(), im.connectStaging()); err != nil {
+	if err := im.requireConfirmedCommit(); err != nil {
+		return err
+	}
+	if err := errors.Join(im.watchStandbys(true), im.connectStaging()); err != nil {
 		return err
 	}
 	if err := errors.Join(im.suspendRules(), im.requireSameSchema()); err != nil || !isLive() {

@@ -165,7 +165,7 @@ func (im *importer) cleanup() (out output, err error) {
 			return out, err
 		}
 	}
-	im.state = state{Opened: im.Opened}
+	im.state = state{Opened: im.Opened, Standbys: im.Standbys}
 	return out, errors.Join(im.save(), im.dropStaging(), os.RemoveAll(credentialsRoot),
 		im.admin.exec("drop database if exists "+replaced+" (force)"))
 }

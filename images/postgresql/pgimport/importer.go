@@ -28,6 +28,8 @@ type state struct {
 	// The file of each table when it was compared. A rewrite changes rows without replicating them.
 	ComparedFiles map[string]int64
 	Opened        bool
+	// Outlasts the attempt.
+	Standbys standbys
 	// Only if the import replaces its source (replace.go).
 	DumpDigest, Properties string
 	IsOutdated             bool

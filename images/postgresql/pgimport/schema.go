@@ -71,7 +71,7 @@ func withoutColumnVersions(archive []byte) []byte {
 
 // copySchema replaces the staging database, and returns warnings.
 func (im *importer) copySchema() ([]string, error) {
-	im.state = state{}
+	im.state = state{Standbys: im.Standbys}
 	if err := errors.Join(im.save(), im.dropStaging()); err != nil {
 		return nil, err
 	}

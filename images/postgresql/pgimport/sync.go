@@ -25,7 +25,7 @@ func (im *importer) sync() (out output, err error) {
 		err = im.prepare()
 	}
 	if err == nil {
-		err = errors.Join(im.suspendRules(), im.requireSameSchema())
+		err = errors.Join(im.watchStandbys(false), im.suspendRules(), im.requireSameSchema())
 	}
 	if err != nil || !isLive() {
 		return output{Copied: true}, err

@@ -57,7 +57,8 @@ func (im *importer) sourceReceivesWrites() (bool, error) {
 	return after != before, errors.Join(beforeErr, afterErr)
 }
 
-// prepareForQueries collects the statistics that an interrupted vacuum has left out.
+// prepareForQueries collects the statistics that an interrupted vacuum has left out, and those of
+// partitioned tables, which autovacuum does not maintain.
 func (im *importer) prepareForQueries() error {
 	if !isLive() {
 		return nil
@@ -66,6 +67,9 @@ func (im *importer) prepareForQueries() error {
 		return err
 	}
 	reportProgress(output{Message: "collecting planner statistics"})
-	return im.owner.execGenerated(`select format('analyze %s', relid::regclass)
-		from pg_stat_user_tables where last_analyze is null`)
+	// Before PostgreSQL 18, ANALYZE always includes the partitions.
+	return im.owner.execGenerated(`select format('analyze %s %s',
+			case when (` + majorVersionQuery + `) >= 18 then 'only' end, relid::regclass)
+		from pg_stat_user_tables join pg_class on oid = relid
+		where last_analyze is null or relkind = 'p'`)
 }

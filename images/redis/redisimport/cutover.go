@@ -157,8 +157,12 @@ func finalize(target *server) error {
 	if err := compareCounts(writes.info, targetInfo); err != nil {
 		return errors.Join(err, stopWorker())
 	}
-	result := state{Phase: finalized, ID: param("ID"), Cutover: param("CUTOVER"),
-		RunID: targetInfo["run_id"], Evictions: targetInfo.number("evicted_keys")}
+	result, err := readState(target)
+	if err != nil {
+		return err
+	}
+	result.Phase, result.Cutover = finalized, param("CUTOVER")
+	result.RunID, result.Evictions = targetInfo["run_id"], targetInfo.number("evicted_keys")
 	if err := cmp.Or(result.commit(target), writes.check()); err != nil {
 		return errors.Join(err, beginCopying(target, result))
 	}

@@ -67,6 +67,10 @@ func run(step string) (output, error) {
 	if err := beginCopying(target, current); err != nil {
 		return output{}, err
 	}
+	// The worker reports an unreachable source, and has to be called to stay alive.
+	if err := watchReplicas(target, step != "sync"); err != nil && step != "sync" {
+		return output{}, err
+	}
 	switch {
 	case step == "sync" && isLive():
 		return askWorker(step, nil)

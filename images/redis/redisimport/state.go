@@ -26,6 +26,8 @@ type state struct {
 	// The engine process that ran `finalize`, and its count of evicted keys.
 	RunID     string
 	Evictions int64
+	// Outlasts the attempt.
+	Replicas replicas
 }
 
 func readState(target *server) (current state, err error) {
@@ -68,7 +70,7 @@ func (s state) commit(target *server) error {
 
 // beginCopying claims an empty Database for this attempt, or invalidates an earlier result.
 func beginCopying(target *server, current state) error {
-	wanted := state{Phase: copying, ID: param("ID")}
+	wanted := state{Phase: copying, ID: param("ID"), Replicas: current.Replicas}
 	if current == wanted {
 		return nil
 	}
