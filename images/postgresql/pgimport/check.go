@@ -88,8 +88,9 @@ var liveBlockers = []rule{
 }
 
 var warnings = []rule{
-	{"select (expected - connected)::text from (" + standbysQuery + ") s where expected > connected",
-		"Standbys of the source are disconnected (%s). If one was promoted, use its host instead"},
+	{withStandbys + "select name from standby where not is_connected",
+		"Standbys of the source are disconnected: %s. If one was promoted, use its host instead. " +
+			removedStandbysHint + " and drop their slots"},
 	{pathDependentFunctions + "and classid = 'pg_class'::regclass",
 		"Since PostgreSQL 17, ANALYZE and REINDEX fail if the index functions %s use unqualified " +
 			"names. Run ALTER FUNCTION with SET search_path"},
@@ -177,6 +178,9 @@ func (im *importer) check() (out output, err error) {
 		return out, err
 	}
 	if err = im.checkVersions(); err != nil {
+		return out, err
+	}
+	if err = im.watchStandbys(false); err != nil {
 		return out, err
 	}
 	if out.Blockers, err = applyRules(im.source, blockers, liveBlockers); err != nil {

@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
+	"slices"
 	"time"
 )
 
@@ -15,55 +17,68 @@ const confirmationTimeout = 10 * time.Second
 
 const isSynchronous = "current_setting('synchronous_standby_names') <> ''"
 
-// Only the WAL senders of logical replication have a database. All users can read these columns.
-const standbysQuery = `select count(*) as connected, greatest(count(*),
-		(select count(*) from pg_replication_slots where slot_type = 'physical' and not temporary),
-		(` + isSynchronous + `)::int) as expected
-	from pg_stat_replication r join pg_stat_activity using (pid)
-	where datid is null and r.application_name <> 'pg_basebackup'`
+// withStandbys names a standby after its slot, or else after its application_name. Only the WAL
+// senders of logical replication have a database. All users can read these columns.
+const withStandbys = `with sender as (
+		select pid, r.application_name from pg_stat_replication r join pg_stat_activity using (pid)
+		where datid is null and r.application_name not in ('pg_basebackup', 'barman_streaming_backup')
+	), slot as (select * from pg_replication_slots where slot_type = 'physical' and not temporary
+	), standby (name, is_connected) as (
+		select slot_name::text, active from slot
+		union all select application_name || ' #' || row_number() over (partition by application_name),
+			true from sender where not exists (select from slot where active_pid = pid)
+		union all select 'a synchronous standby', not ` + isSynchronous + ` or exists (table sender)
+	) `
+
+const removedStandbysHint = "If the standbys were removed, clear synchronous_standby_names"
 
 // standbys is what the import has observed about the source's standbys, in all attempts.
 type standbys struct {
-	Host     string
-	Expected int
-	// How many missing standbys the user knows about, and the cutover that has reported them.
-	Reported   int
-	ReportedBy string
+	Seen []string
+	// The missing standbys that the user knows about, and the attempt and the cutover that have
+	// reported them.
+	Reported         []string
+	Attempt, Cutover string
+}
+
+func without(names, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(it string) bool {
+		return slices.Contains(others, it)
+	})
 }
 
 // watchStandbys fails the first cutover after a standby has left, because it may have been
-// promoted. Another cutover confirms that the source is still the primary.
+// promoted. Another cutover of the same attempt confirms that the source is the primary.
 func (im *importer) watchStandbys(isCutover bool) error {
 	if replacesSource() {
 		return nil // The old members are fenced by their agents.
 	}
-	var connected, expected int
-	if err := im.source.QueryRow(ctx, standbysQuery).Scan(&connected, &expected); err != nil {
+	var all, connected []string
+	err := im.source.QueryRow(ctx, withStandbys+`select array_agg(name),
+		array_agg(name) filter (where is_connected) from standby`).Scan(&all, &connected)
+	if err != nil {
 		return err
 	}
 	now := im.Standbys
-	if host := param("HOST") + ":" + param("PORT"); now.Host != host {
-		now = standbys{Host: host}
+	if now.Attempt != param("ID") {
+		now = standbys{Seen: now.Seen, Attempt: param("ID")}
 	}
-	now.Expected = max(now.Expected, expected)
-	missing := now.Expected - connected
-	if isCutover && missing > now.Reported {
-		now.ReportedBy = param("CUTOVER")
+	now.Seen = slices.Concat(now.Seen, without(all, now.Seen))
+	now.Reported = without(now.Reported, connected)
+	missing := without(now.Seen, connected)
+	if isCutover && len(missing) > len(now.Reported) {
+		now.Reported, now.Cutover = missing, param("CUTOVER")
 	}
-	if isCutover || missing < now.Reported {
-		now.Reported = missing
-	}
-	if now != im.Standbys {
+	if !reflect.DeepEqual(now, im.Standbys) {
 		im.Standbys = now
 		if err := im.save(); err != nil {
 			return err
 		}
 	}
-	if isCutover && missing > 0 && now.ReportedBy == param("CUTOVER") {
-		return fmt.Errorf("only %d of the source's %d standbys are connected. If one was promoted, "+
-			"the source lacks the newer writes: put the new primary's host in the Secret, and retry "+
-			"the import. If the applications still use this server, repeat the cutover",
-			connected, now.Expected)
+	if isCutover && len(missing) > 0 && now.Cutover == param("CUTOVER") {
+		return fmt.Errorf("standbys have left the source (%s), so a failover may have replaced it. "+
+			"If the applications use another server, put its host in the Secret and retry the "+
+			"import. If they use this one, repeat the cutover", summarize(missing))
 	}
 	return nil
 }
@@ -86,7 +101,7 @@ func (im *importer) requireConfirmedCommit() error {
 	if limited.Err() != nil {
 		return errors.New("the source's synchronous standbys do not confirm its commits, so " +
 			"another server may have newer data. Check that the Secret's host is the current " +
-			"primary, and see pg_stat_replication there")
+			"primary, and see pg_stat_replication there. " + removedStandbysHint)
 	}
 	return err
 }

@@ -19,13 +19,16 @@ func (im *importer) sync() (out output, err error) {
 	if err = im.begin(); err != nil {
 		return out, err
 	}
+	if err = im.watchStandbys(false); err != nil {
+		return out, err
+	}
 	if im.ID == param("ID") {
 		err = im.connectStaging()
 	} else {
 		err = im.prepare()
 	}
 	if err == nil {
-		err = errors.Join(im.watchStandbys(false), im.suspendRules(), im.requireSameSchema())
+		err = errors.Join(im.suspendRules(), im.requireSameSchema())
 	}
 	if err != nil || !isLive() {
 		return output{Copied: true}, err

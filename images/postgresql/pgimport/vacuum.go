@@ -68,8 +68,8 @@ func (im *importer) prepareForQueries() error {
 	}
 	reportProgress(output{Message: "collecting planner statistics"})
 	// Before PostgreSQL 18, ANALYZE always includes the partitions.
-	return im.owner.execGenerated(`select format('analyze %s %s',
-			case when (` + majorVersionQuery + `) >= 18 then 'only' end, relid::regclass)
-		from pg_stat_user_tables join pg_class on oid = relid
-		where last_analyze is null or relkind = 'p'`)
+	return im.owner.execGenerated(`select
+			format('analyze %s %s', case when major >= 18 then 'only' end, relid::regclass)
+		from pg_stat_user_tables join pg_class on oid = relid, (` + majorVersionQuery + `) v (major)
+		where last_analyze is null or relkind = 'p' and (major >= 18 or not relispartition)`)
 }

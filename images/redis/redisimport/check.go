@@ -49,7 +49,7 @@ func inspect(target *server) (warnings []string, problems []error) {
 	warnings, keysErr := inspectKeys(source, sampledKeys)
 	libraries, librariesErr := userLibraries(source)
 	_, commandErr := commandFlags(source, "set")
-	problems = []error{keysErr, librariesErr, commandErr}
+	problems = []error{keysErr, librariesErr, commandErr, watchReplicas(source, target, false)}
 	if isLive() {
 		problems = append(problems, new(tracker).start(info))
 	}

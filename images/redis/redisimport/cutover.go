@@ -39,6 +39,9 @@ func compare(target *server) error {
 			return err
 		}
 	}
+	if err := watchReplicas(source, target, true); err != nil {
+		return err
+	}
 	if err := copyLibraries(source, target); err != nil {
 		return err
 	}
@@ -127,6 +130,9 @@ func copyRemainder(report func(output) error) (string, error) {
 func finalize(target *server) error {
 	source, err := connectSource()
 	if err != nil {
+		return err
+	}
+	if err := watchReplicas(source, target, true); err != nil {
 		return err
 	}
 	sourceInfo, sourceErr := source.info()

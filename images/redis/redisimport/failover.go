@@ -5,7 +5,10 @@ package main
 
 import (
 	"fmt"
-	"strconv"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
 )
 
 // A replica acknowledges once per second. INFO lists an unreachable one until repl-timeout.
@@ -13,66 +16,75 @@ const maxReplicaLagSeconds = 10
 
 // replicas is what the import has observed about the source's replicas, in all attempts.
 type replicas struct {
-	Host     string
-	Expected int
-	// How many missing replicas the user knows about, and the cutover that has reported them.
-	Reported   int
-	ReportedBy string
+	Seen []string
+	// The missing replicas that the user knows about, and the attempt and the cutover that have
+	// reported them.
+	Reported         []string
+	Attempt, Cutover string
 }
 
-// countReplicas returns the replicas that INFO lists as online, and those of them that respond.
-func (f fields) countReplicas() (online, responding int) {
-	for i := range int(min(f.number("connected_slaves"), int64(len(f)))) {
-		if it := splitFields(f["slave"+strconv.Itoa(i)], ",", "="); it["state"] == "online" {
-			online++
+// replicaAddresses returns the replicas that INFO lists as online, and those of them that respond.
+func (f fields) replicaAddresses() (online, responding []string) {
+	for name, line := range f {
+		if it := splitFields(line, ",", "="); strings.HasPrefix(name, "slave") &&
+			it["state"] == "online" {
+			address := net.JoinHostPort(it["ip"], it["port"])
+			online = append(online, address)
 			if it.number("lag") <= maxReplicaLagSeconds {
-				responding++
+				responding = append(responding, address)
 			}
 		}
 	}
 	return online, responding
 }
 
+func without(names, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(it string) bool {
+		return slices.Contains(others, it)
+	})
+}
+
 // watchReplicas fails the first cutover after a replica has left, because it may have been
-// promoted. Another cutover confirms that the source is still the primary.
-func watchReplicas(target *server, isCutover bool) error {
-	source, err := connectSource()
-	if err != nil {
-		return err
-	}
-	defer source.Close()
+// promoted. Another cutover of the same attempt confirms that the source is the primary.
+func watchReplicas(source, target *server, isCutover bool) error {
 	info, err := source.info()
 	if err != nil {
 		return err
 	}
 	current, err := readState(target)
-	if err != nil {
+	online, responding := info.replicaAddresses()
+	now := current.Replicas
+	if err != nil || len(online)+len(now.Seen) == 0 {
 		return err
 	}
-	now := current.Replicas
-	if host := param("HOST") + ":" + param("PORT"); now.Host != host {
-		now = replicas{Host: host}
+	if now.Attempt != param("ID") {
+		now = replicas{Seen: now.Seen, Attempt: param("ID")}
 	}
-	online, responding := info.countReplicas()
-	now.Expected = max(now.Expected, online)
-	missing := now.Expected - responding
-	if isCutover && missing > now.Reported {
-		now.ReportedBy = param("CUTOVER")
+	now.Seen = slices.Concat(now.Seen, without(online, now.Seen))
+	now.Reported = without(now.Reported, responding)
+	missing := without(now.Seen, responding)
+	if isCutover && len(missing) > len(now.Reported) {
+		now.Reported, now.Cutover = missing, param("CUTOVER")
 	}
-	if isCutover || missing < now.Reported {
-		now.Reported = missing
-	}
-	if now != current.Replicas {
+	if !reflect.DeepEqual(now, current.Replicas) {
 		current.Replicas = now
 		if err := current.write(target); err != nil {
 			return err
 		}
 	}
-	if isCutover && missing > 0 && now.ReportedBy == param("CUTOVER") {
-		return fmt.Errorf("only %d of the source's %d replicas respond. If one was promoted, the "+
-			"source lacks the newer writes: put the new primary's host in the Secret, and retry "+
-			"the import. If the applications still use this server, repeat the cutover",
-			responding, now.Expected)
+	if isCutover && len(missing) > 0 && now.Cutover == param("CUTOVER") {
+		return fmt.Errorf("replicas have left the source (%.200s), so a failover may have replaced "+
+			"it. If the applications use another server, put its host in the Secret and retry the "+
+			"import. If they use this one, repeat the cutover", strings.Join(missing, ", "))
 	}
 	return nil
+}
+
+// recordReplicas ignores errors, because the worker has to be called to stay alive, and reports
+// an unreachable source or a full Database itself.
+func recordReplicas(target *server) {
+	if source, err := connectSource(); err == nil {
+		_ = watchReplicas(source, target, false)
+		_ = source.Close()
+	}
 }

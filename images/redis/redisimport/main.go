@@ -67,9 +67,8 @@ func run(step string) (output, error) {
 	if err := beginCopying(target, current); err != nil {
 		return output{}, err
 	}
-	// The worker reports an unreachable source, and has to be called to stay alive.
-	if err := watchReplicas(target, step != "sync"); err != nil && step != "sync" {
-		return output{}, err
+	if step == "sync" {
+		recordReplicas(target)
 	}
 	switch {
 	case step == "sync" && isLive():

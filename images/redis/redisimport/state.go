@@ -71,7 +71,7 @@ func (s state) commit(target *server) error {
 // beginCopying claims an empty Database for this attempt, or invalidates an earlier result.
 func beginCopying(target *server, current state) error {
 	wanted := state{Phase: copying, ID: param("ID"), Replicas: current.Replicas}
-	if current == wanted {
+	if current.Phase == copying && current.ID == wanted.ID {
 		return nil
 	}
 	if current.Phase == "" {
