@@ -17,16 +17,17 @@ const confirmationTimeout = 10 * time.Second
 
 const isSynchronous = "current_setting('synchronous_standby_names') <> ''"
 
-// withStandbys names a standby after its slot, or else after its application_name. Only the WAL
-// senders of logical replication have a database. All users can read these columns.
+// withStandbys identifies a standby by its slot, or else by its connection, because the default
+// application_name is not unique. Only the WAL senders of logical replication have a database.
+// All users can read these columns.
 const withStandbys = `with sender as (
 		select pid, r.application_name from pg_stat_replication r join pg_stat_activity using (pid)
 		where datid is null and r.application_name not in ('pg_basebackup', 'barman_streaming_backup')
 	), slot as (select * from pg_replication_slots where slot_type = 'physical' and not temporary
 	), standby (name, is_connected) as (
 		select slot_name::text, active from slot
-		union all select application_name || ' #' || row_number() over (partition by application_name),
-			true from sender where not exists (select from slot where active_pid = pid)
+		union all select format('%s with PID %s', application_name, pid), true
+			from sender where not exists (select from slot where active_pid = pid)
 		union all select 'a synchronous standby', not ` + isSynchronous + ` or exists (table sender)
 	) `
 

@@ -49,7 +49,9 @@ func inspect(target *server) (warnings []string, problems []error) {
 	warnings, keysErr := inspectKeys(source, sampledKeys)
 	libraries, librariesErr := userLibraries(source)
 	_, commandErr := commandFlags(source, "set")
-	problems = []error{keysErr, librariesErr, commandErr, watchReplicas(source, target, false)}
+	problems = []error{keysErr, librariesErr, commandErr}
+	// An earlier attempt's keys can fill the Database until `sync`, which records the replicas too.
+	_ = watchReplicas(source, target, false)
 	if isLive() {
 		problems = append(problems, new(tracker).start(info))
 	}
