@@ -1,9 +1,11 @@
 """Writes until the unlocked members have truncated all earlier oplog entries. Runs on the primary.
 
-MongoDB truncates an oplog as it grows, and only up to the last checkpoint. A fixed amount of data
-is therefore not enough: more writes must follow a checkpoint."""
+MongoDB truncates an oplog as it grows, and only up to the last periodic checkpoint, which is taken
+once a minute. `fsync` does not count. A fixed amount of data is therefore not enough: more writes
+must follow such a checkpoint."""
 
 import sys
+import time
 
 sys.path.insert(0, "/db/lib")
 from driver import as_member
@@ -20,10 +22,11 @@ def write(size):
 
 
 first = write(0)
-for _ in range(20):
+for turn in range(20):
+    if turn >= 10:  # The oplog is full. Spread the remaining writes over more than a minute.
+        time.sleep(10)
     for member in members:
         member.admin.command("replSetResizeOplog", 1, size=990.0)
-        member.admin.command("fsync")
     for _ in range(55):
         write(2 << 20)
     if all(it.local["oplog.rs"].find_one({}, {"ts": 1})["ts"] > first for it in members):
