@@ -76,10 +76,12 @@ pub fn desired_archivers(
 
 /// Postpones replacing a log archiver pod while members are shutting down. A new pod might start
 /// too late to archive their last log segments.
+///
+/// `members_of` returns the member pods of a Database, given its namespace and name.
 pub fn defer_replacement(
     desired: &mut [Mover],
     archivers: &[Shared<Pod>],
-    members: &[Shared<Pod>],
+    members_of: impl Fn(&str, &str) -> Vec<Shared<Pod>>,
     now: Timestamp,
 ) {
     let is_terminating = |pod: &Pod| {
@@ -94,7 +96,7 @@ pub fn defer_replacement(
         };
         let is_draining = task.clusters().iter().any(|cluster| {
             cluster.is_stopping
-                && members
+                && members_of(&archiver.namespace, &cluster.name)
                     .iter()
                     .any(|pod| is_terminating(pod) && belongs_to(pod, &cluster.uid))
         });

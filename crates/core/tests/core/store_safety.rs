@@ -294,7 +294,7 @@ fn an_archiver_is_not_replaced_while_members_shut_down() {
         archiver::defer_replacement(
             &mut desired,
             &pods,
-            &fixture.world.objects.pods,
+            |_, _| fixture.world.objects.pods.clone(),
             fixture.now,
         );
         assert_eq!(archiver::plan_actions(desired, &pods).is_empty(), stays);

@@ -347,7 +347,8 @@ impl Peer {
             path: path.to_owned(),
             why,
         };
-        let mut stream = match self.connect().await {
+        // Boxed, because the task would otherwise reserve the handshake's memory for its lifetime.
+        let mut stream = match Box::pin(self.connect()).await {
             Ok(stream) => BufReader::with_capacity(WATCH_BUFFER, stream),
             Err(error) => return error,
         };

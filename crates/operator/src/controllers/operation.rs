@@ -150,11 +150,8 @@ impl<A: Agents> OperationController<A> {
         let mut snapshot = operator.snapshot(&database_key, epoch);
         let desired = snapshot.as_ref().and_then(validate::routed);
         let trouble = self.update_member_error(key, |_| {});
-        let all = operator.caches.operations.all();
-        let others = all.iter().map(|it| &**it);
-        let others: Vec<_> = others
-            .filter(|it| it.metadata.namespace == operation.metadata.namespace)
-            .collect();
+        let others = operator.caches.operations.in_namespace(&key.namespace);
+        let others: Vec<_> = others.iter().map(|it| &**it).collect();
         let decide = |snapshot: Option<&Snapshot>| {
             let database = snapshot.map(|snapshot| (snapshot, desired.as_ref()));
             let (others, trouble, now) = (&others[..], trouble.as_deref(), Timestamp::now());

@@ -16,7 +16,9 @@ use backlot_core::model::sources::{self, Source, Sources};
 use backlot_core::model::{names, platform, pods};
 use backlot_core::records::{origin, staging};
 use backlot_core::{accounts, class};
-use backlot_kubeio::cache::{Cache, FirstList, Grouping, Key, Rules, is_equal_ignoring_version};
+use backlot_kubeio::cache::{
+    Cache, FirstList, Grouping, Key, Rules, Storage, is_equal_ignoring_version,
+};
 use k8s_openapi::api::core::v1::{
     ConfigMap, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus,
     Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
@@ -26,6 +28,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Resource, ResourceExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Every cache of the operator.
 #[derive(Clone)]
@@ -89,6 +93,17 @@ pub struct Caches {
     pub movers: Arc<Cache<Pod>>,
 }
 
+/// Creates a cache for a kind that is numerous, and is read only for one Database at a time.
+fn new_encoded_cache<K>(grouping: Grouping, strip: fn(&mut K)) -> Arc<Cache<K>>
+where
+    K: Resource + Clone + PartialEq + Serialize + DeserializeOwned,
+{
+    Cache::new(Rules {
+        storage: Storage::encoded(),
+        ..Rules::new(grouping).with_strip(strip)
+    })
+}
+
 impl Default for Caches {
     fn default() -> Self {
         let ours = Grouping::Label(labels::DATABASE);
@@ -102,21 +117,21 @@ impl Default for Caches {
             databases,
             quotas: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
             classes: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
-            pods: Cache::new(Rules::new(ours).with_strip(strip_pod)),
-            claims: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
-            volumes: Cache::new(Rules::new(Grouping::Own).with_strip(strip_volume)),
+            pods: new_encoded_cache(ours, strip_pod),
+            claims: new_encoded_cache(ours, keep_own_annotations),
+            volumes: new_encoded_cache(Grouping::Own, strip_volume),
             // Retain deleted cluster Secrets, so that a running replica can restore their keys and
             // passwords.
             secrets: Cache::new(Rules {
                 retain_deleted: Some(Box::new(move |secret| is_cluster_secret(&known, secret))),
                 ..Rules::new(ours).with_strip(strip_secret)
             }),
-            services: Cache::new(Rules::new(ours).with_strip(strip_service)),
+            services: new_encoded_cache(ours, strip_service),
             tls_routes: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             tls_routes_needed: Arc::default(),
-            slices: Cache::new(Rules::new(ours).with_strip(strip_slice)),
-            budgets: Cache::new(Rules::new(ours).with_strip(strip_budget)),
-            policies: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
+            slices: new_encoded_cache(ours, strip_slice),
+            budgets: new_encoded_cache(ours, strip_budget),
+            policies: new_encoded_cache(ours, keep_own_annotations),
             images: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
             operations: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
             accounts: Cache::new(Rules::new(ours).with_strip(label_account)),
@@ -135,7 +150,7 @@ impl Default for Caches {
             readable_secrets: Cache::new(
                 Rules::new(Grouping::Own).with_strip(sources::strip_secret),
             ),
-            backups: Cache::new(Rules::new(ours).with_strip(label_backup)),
+            backups: new_encoded_cache(ours, label_backup),
             volume_snapshots: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             snapshots_needed: Arc::default(),
             stores: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
@@ -290,11 +305,8 @@ impl Caches {
     /// The VolumeSnapshots of a namespace, or `None` until they have been listed.
     pub fn volume_snapshots_in(&self, namespace: &str) -> Option<Vec<Arc<VolumeSnapshot>>> {
         let lists = ["", namespace].map(|scope| self.volume_snapshots.first_list(scope));
-        let mut all = lists
-            .contains(&FirstList::Complete)
-            .then(|| self.volume_snapshots.all())?;
-        all.retain(|it| it.metadata.namespace.as_deref() == Some(namespace));
-        Some(all)
+        let is_listed = lists.contains(&FirstList::Complete);
+        is_listed.then(|| self.volume_snapshots.in_namespace(namespace))
     }
 
     fn has_listed(&self, scope: &str) -> bool {

@@ -5,7 +5,7 @@ pub(crate) mod mover_keys;
 pub(crate) mod outcomes;
 pub(crate) mod receipts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -76,21 +76,15 @@ fn shared<K>(objects: Vec<Arc<K>>) -> Vec<Shared<K>> {
 impl Caches {
     /// Names of the VolumeSnapshots that are about to be restored in a namespace.
     fn snapshots_in_use(&self, namespace: &str) -> Vec<String> {
-        let (databases, operations) = (self.databases.all(), self.operations.all());
-        let of_databases = databases
-            .iter()
-            .map(|it| (&it.metadata, origin::volume_snapshot(it)));
+        let databases = self.databases.in_namespace(namespace);
+        let operations = self.operations.in_namespace(namespace);
+        let of_databases = databases.iter().map(|it| origin::volume_snapshot(it));
         let of_operations = operations.iter().filter(|it| !it.is_over()).map(|it| {
-            let restore = it.spec.restore.as_ref();
-            (
-                &it.metadata,
-                restore.and_then(|it| it.from.volume_snapshot_name.as_deref()),
-            )
+            let restore = it.spec.restore.as_ref()?;
+            restore.from.volume_snapshot_name.as_deref()
         });
-        let here = of_databases
-            .chain(of_operations)
-            .filter(|it| it.0.namespace.as_deref() == Some(namespace));
-        here.filter_map(|it| it.1.map(str::to_owned)).collect()
+        let names = of_databases.chain(of_operations).flatten();
+        names.map(str::to_owned).collect()
     }
 
     /// Calls `decide` with the BackupStores that a namespace may use. Returns `None` if the
@@ -129,7 +123,7 @@ impl<A: Agents> BackupController<A> {
                 || offers.default_for(&database).is_some()
                 || conditions.any(|it| [backup::PROTECTED, backup::RESTORED].contains(&&*it.type_))
         };
-        let mut operations = shared(caches.operations.all());
+        let mut operations = shared(caches.operations.in_namespace(&key.namespace));
         operations.retain(|it| restored(it).as_ref() == Some(key) && !it.is_over());
         operations.retain(|it| !receipt::awaits_status(&**it));
         if backups.is_empty()
@@ -333,27 +327,24 @@ impl<A: Agents> Controller for StoreController<A> {
             };
             archiver::needs_archiver(database) && has_spool().is_some()
         });
-        let namespaces: BTreeSet<_> = databases
-            .iter()
-            .filter_map(ResourceExt::namespace)
-            .collect();
         let mut desired = vec![];
-        for namespace in namespaces {
+        // The cache returns the Databases ordered by namespace.
+        for own in databases.chunk_by(|a, b| a.metadata.namespace == b.metadata.namespace) {
+            let namespace = own[0].namespace().unwrap_or_default();
             if !caches.has_synced_backups(&namespace, &facts.namespace) {
                 return Ok(Some(POLL_INTERVAL));
             }
-            let own = databases
-                .iter()
-                .filter(|it| it.metadata.namespace.as_ref() == Some(&namespace));
-            let own: Vec<_> = own.cloned().collect();
             let archivers = caches.with_offers(&namespace, |offers| {
-                archiver::desired_archivers(&own, offers, &facts)
+                archiver::desired_archivers(own, offers, &facts)
             });
             desired.extend(archivers.into_iter().flatten());
         }
-        let members = shared(caches.pods.all());
         let (namespaces, now) = (shared(caches.namespaces.all()), Timestamp::now());
-        archiver::defer_replacement(&mut desired, &pods, &members, now);
+        let members_of = |namespace: &str, name: &str| {
+            let (namespace, name) = (namespace.to_owned(), name.to_owned());
+            shared(caches.pods.group(&Key { namespace, name }))
+        };
+        archiver::defer_replacement(&mut desired, &pods, members_of, now);
         archiver::keep_during_cascade(&mut desired, &pods, &databases, &namespaces, now);
         let mut failed = FailedActions::default();
         for act in archiver::plan_actions(desired, &pods) {

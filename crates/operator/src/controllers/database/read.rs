@@ -56,7 +56,10 @@ impl Caches {
     }
 
     fn objects(&self, key: &Key) -> Objects {
-        fn of<K: kube::Resource + Clone>(cache: &Cache<K>, key: &Key) -> Vec<Shared<K>> {
+        fn of<K: kube::Resource + Clone + PartialEq>(
+            cache: &Cache<K>,
+            key: &Key,
+        ) -> Vec<Shared<K>> {
             cache.group(key).into_iter().map(Shared::from).collect()
         }
         let secrets = of(&self.secrets, key);

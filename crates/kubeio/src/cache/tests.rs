@@ -1,3 +1,5 @@
+//! Tests of the watch cache, with ConfigMaps as objects.
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -185,4 +187,76 @@ fn a_label_set_while_stripping_applies_to_lists_and_watches() {
     assert_eq!(cache.group(&changed[0]).len(), 2);
     assert_eq!(cache.apply_event("", Event::Delete(mislabeled)), changed);
     assert_eq!(cache.group(&changed[0]).len(), 1);
+}
+
+fn encoded<K>(grouping: Grouping) -> Arc<Cache<K>>
+where
+    K: Resource + Clone + PartialEq + serde::Serialize + DeserializeOwned,
+{
+    Cache::new(Rules {
+        storage: Storage::encoded(),
+        ..Rules::new(grouping)
+    })
+}
+
+#[test]
+fn encoded_and_decoded_caches_behave_identically() {
+    use rand::{Rng as _, SeedableRng as _};
+    let grouping = Grouping::Label("of");
+    let caches = [Cache::new(Rules::new(grouping)), encoded(grouping)];
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    let mut pick = |count: u8| random.random_range(0..count);
+    for version in 0..2000 {
+        let mut next = object(&pick(2).to_string(), &pick(4).to_string(), "");
+        next.immutable = Some(pick(2) == 0);
+        next.metadata.resource_version = Some(version.to_string());
+        let group = Some(pick(3)).filter(|group| *group > 0);
+        (next.labels_mut()).extend(group.map(|group| ("of".into(), group.to_string())));
+        let (action, scope) = (pick(8), Key::of(&next).namespace);
+        let [decoded, encoded] = caches.each_ref().map(|cache| {
+            let changed = match action {
+                0 => list(cache, &scope, std::slice::from_ref(&next)),
+                1 => cache.apply_event(&scope, Event::Delete(next.clone())),
+                _ => cache.apply_event(&scope, Event::Apply(next.clone())),
+            };
+            let groups: Vec<_> = cache.keys().iter().map(|key| cache.group(key)).collect();
+            assert_eq!(groups.concat().len(), cache.all().len());
+            (changed, groups)
+        });
+        assert_eq!(decoded, encoded);
+    }
+}
+
+#[test]
+fn an_object_that_json_cannot_represent_is_cached_unchanged() {
+    let cache = encoded(Grouping::Own);
+    let mut precise = object("a", "x", "1");
+    // Kubernetes timestamps are serialized in whole seconds.
+    let time = jiff::Timestamp::from_millisecond(1500).unwrap();
+    precise.metadata.creation_timestamp = Some(time.into());
+    cache.apply_event("", Event::Apply(precise.clone()));
+    assert_eq!(cache.all(), [Arc::new(precise)]);
+}
+
+#[test]
+fn a_relist_shares_the_memory_of_unchanged_objects() {
+    let cache = Cache::new(Rules::new(Grouping::Own));
+    let objects = [object("a", "x", "1")];
+    list(&cache, "", &objects);
+    let before = cache.all().remove(0);
+    list(&cache, "", &objects);
+    assert!(Arc::ptr_eq(&before, &cache.all()[0]));
+}
+
+#[test]
+fn a_deletion_with_another_label_removes_the_object() {
+    let cache = Cache::new(Rules::new(Grouping::Label("of")));
+    let [first, second] = ["first", "second"].map(|group| {
+        let mut object = object("a", "x", "1");
+        object.labels_mut().insert("of".into(), group.into());
+        object
+    });
+    let groups = cache.apply_event("", Event::Apply(first));
+    assert_eq!(cache.apply_event("", Event::Delete(second)), groups);
+    assert_eq!(cache.all(), []);
 }

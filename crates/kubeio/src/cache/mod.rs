@@ -3,10 +3,13 @@
 //! A cache may be stale. That is sufficient for deciding what to create, but a controller must read
 //! from the API server before it destroys anything.
 
+mod index;
+mod storage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::iter;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use futures::StreamExt;
 use kube::api::Api;
@@ -18,6 +21,9 @@ use serde::de::DeserializeOwned;
 use crate::deadline::WATCH_SECONDS;
 use crate::errors::describe;
 use crate::item::Item;
+use index::Index;
+pub use storage::Storage;
+use storage::Stored;
 
 /// Page size of list requests. A page is held in memory unstripped, and users can make objects
 /// large.
@@ -81,6 +87,8 @@ pub struct Rules<K> {
     /// Retains a deleted object while this predicate is true. It must exclude objects that any user
     /// can create, because nothing else limits the number of retained objects.
     pub retain_deleted: Option<RetainDeleted<K>>,
+    /// How objects are held in memory.
+    pub storage: Storage<K>,
 }
 
 impl<K: Resource + Clone + PartialEq> Rules<K> {
@@ -91,6 +99,7 @@ impl<K: Resource + Clone + PartialEq> Rules<K> {
             strip: |_| {},
             is_same: is_equal_ignoring_version,
             retain_deleted: None,
+            storage: Storage::decoded(),
         }
     }
 
@@ -110,40 +119,6 @@ pub fn is_equal_ignoring_version<K: Resource + Clone + PartialEq>(before: &K, af
     let version = after.meta().resource_version.clone();
     before.meta_mut().resource_version = version;
     before == *after
-}
-
-type Group<K> = BTreeMap<String, Arc<K>>;
-type Groups<K> = BTreeMap<Key, Group<K>>;
-
-fn groups_in<'a, K>(
-    groups: &'a Groups<K>,
-    namespace: &'a str,
-) -> impl Iterator<Item = (&'a Key, &'a Group<K>)> {
-    let first = Key {
-        namespace: namespace.to_owned(),
-        name: String::new(),
-    };
-    groups
-        .range(first..)
-        .take_while(move |(key, _)| key.namespace == namespace)
-}
-
-/// Finds a cache key other than `except` that has an object with the same namespace and name as
-/// `object`.
-fn other_group<K: Resource>(groups: &Groups<K>, object: &K, except: Option<&Key>) -> Option<Key> {
-    let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-    let mut candidates = groups_in(groups, &namespace);
-    let found = candidates.find(|(key, group)| Some(*key) != except && group.contains_key(&name));
-    found.map(|(key, _)| key.clone())
-}
-
-fn remove<K>(groups: &mut Groups<K>, key: &Key, name: &str) -> Option<Arc<K>> {
-    let group = groups.get_mut(key)?;
-    let removed = group.remove(name);
-    if group.is_empty() {
-        groups.remove(key);
-    }
-    removed
 }
 
 /// A watch cache for objects of one kind.
@@ -166,22 +141,22 @@ pub enum FirstList {
 }
 
 struct State<K> {
-    groups: Groups<K>,
+    objects: Index<K>,
     /// The last state of deleted objects that a controller may still need.
     deleted: BTreeMap<Key, Arc<K>>,
     /// Initial lists and relists that are in progress, by watched namespace.
-    pending_lists: BTreeMap<String, Groups<K>>,
+    pending_lists: BTreeMap<String, Index<K>>,
     /// The state of the initial list request, by watched namespace.
     first_lists: BTreeMap<String, FirstList>,
 }
 
-impl<K: Resource + Clone> Cache<K> {
+impl<K: Resource + Clone + PartialEq> Cache<K> {
     /// Creates an empty cache.
     pub fn new(rules: Rules<K>) -> Arc<Self> {
         Arc::new(Self {
             rules,
             state: RwLock::new(State {
-                groups: BTreeMap::new(),
+                objects: Index::default(),
                 deleted: BTreeMap::new(),
                 pending_lists: BTreeMap::new(),
                 first_lists: BTreeMap::new(),
@@ -196,28 +171,22 @@ impl<K: Resource + Clone> Cache<K> {
     }
 
     fn mark_rejected(&self, scope: &str) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.write();
         let first_list = state.first_lists.entry(scope.to_owned()).or_default();
         if *first_list == FirstList::Pending {
             *first_list = FirstList::Refused;
         }
     }
 
-    /// Returns the cached objects that are grouped under `key`.
+    /// Returns the cached objects that are grouped under `key`, ordered by name.
     pub fn group(&self, key: &Key) -> Vec<Arc<K>> {
-        self.read()
-            .groups
-            .get(key)
-            .map(|group| group.values().cloned().collect())
-            .unwrap_or_default()
+        let state = self.read();
+        state.objects.group(key).map(Stored::load).collect()
     }
 
-    /// Returns the object with this key. Only for caches with [`Grouping::Own`].
+    /// Returns the object with this namespace and name.
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
-        self.read()
-            .groups
-            .get(key)
-            .and_then(|group| group.get(&key.name).cloned())
+        Some(self.read().objects.get(key)?.object.load())
     }
 
     /// Returns the last state of a deleted object, if it is still retained.
@@ -225,74 +194,22 @@ impl<K: Resource + Clone> Cache<K> {
         self.read().deleted.get(key).cloned()
     }
 
-    fn retain_deleted(&self, state: &mut State<K>, object: Arc<K>) {
-        if let Some(is_needed) = &self.rules.retain_deleted {
-            state.deleted.insert(Key::of(&*object), object);
-            state.deleted.retain(|_, object| is_needed(object));
-        }
-    }
-
-    /// Searches all groups for the object with this key.
-    fn find(&self, key: &Key) -> Option<K> {
-        let state = self.read();
-        let mut groups = state.groups.iter();
-        groups.find_map(|(group, objects)| {
-            let object = objects.get(&key.name)?;
-            (group.namespace == key.namespace).then(|| K::clone(object))
-        })
-    }
-
     /// Returns all keys under which objects are cached.
     pub fn keys(&self) -> Vec<Key> {
-        self.read().groups.keys().cloned().collect()
+        self.read().objects.groups()
     }
 
-    /// Returns all objects.
+    /// Returns all objects, ordered by namespace and name. With [`Storage::encoded`], this decodes
+    /// each of them.
     pub fn all(&self) -> Vec<Arc<K>> {
-        self.read()
-            .groups
-            .values()
-            .flat_map(|group| group.values().cloned())
-            .collect()
+        self.read().objects.objects().map(Stored::load).collect()
     }
 
-    /// Returns all objects in a namespace.
+    /// Returns all objects in a namespace. With [`Storage::encoded`], this decodes each of them.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         let state = self.read();
-        let candidates = groups_in(&state.groups, namespace);
-        candidates
-            .flat_map(|(_, group)| group.values().cloned())
-            .collect()
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, State<K>> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn group_of(&self, object: &K) -> Option<Key> {
-        let name = match self.rules.grouping {
-            Grouping::Label(label) => object.labels().get(label)?.clone(),
-            Grouping::Own => object.name_any(),
-        };
-        Some(Key {
-            namespace: object.namespace().unwrap_or_default(),
-            name,
-        })
-    }
-
-    /// Returns the key of the cache group that the object belongs to. An object that has lost its
-    /// label stays in its previous group, because it still exists and the label may be restored.
-    fn group_in(&self, groups: &Groups<K>, object: &K) -> Option<Key> {
-        self.group_of(object)
-            .or_else(|| other_group(groups, object, None))
-    }
-
-    /// Removes unused fields before an object is cached. Must run before the object's cache key is
-    /// computed, because it may set the label that determines the key.
-    fn strip(&self, mut object: K) -> Arc<K> {
-        object.meta_mut().managed_fields = None;
-        (self.rules.strip)(&mut object);
-        Arc::new(object)
+        let objects = state.objects.in_namespace(namespace);
+        objects.map(Stored::load).collect()
     }
 
     /// Stores the response to a write that was guarded by the `resourceVersion` of `before`, so
@@ -301,117 +218,159 @@ impl<K: Resource + Clone> Cache<K> {
     /// Does nothing unless the cache still holds `before`. No update is therefore missed, and a
     /// deleted object is not restored.
     pub fn record_write(&self, before: &K, after: K) {
-        let after = self.strip(after);
-        let Some(key) = self.group_of(&after) else {
-            return;
-        };
-        let version = before.meta().resource_version.as_ref();
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        let group = state.groups.get_mut(&key);
-        if let Some(cached) = group.and_then(|group| group.get_mut(&after.name_any()))
-            && cached.meta().resource_version.as_ref() == version
+        let Prepared { key, group, object } = self.prepare(after);
+        let mut state = self.write();
+        if let (Some(group), Some(cached)) = (group, state.objects.get(&key))
+            && cached.group(&key) == group
+            && cached.object.load().meta().resource_version == before.meta().resource_version
         {
-            *cached = after;
+            state.objects.insert(&key, &group.name, object);
         }
-    }
-
-    /// Whether two versions of a group of cached objects contain equivalent objects.
-    fn is_same(&self, before: Option<&Group<K>>, after: Option<&Group<K>>) -> bool {
-        let (Some(before), Some(after)) = (before, after) else {
-            return false;
-        };
-        let mut pairs = before.iter().zip(after);
-        before.len() == after.len()
-            && pairs.all(|((name, before), (same, after))| {
-                name == same && (self.rules.is_same)(before, after)
-            })
     }
 
     /// Applies an event from the watch on `scope` (a namespace, or empty for all namespaces).
     /// Returns the keys of the groups that changed.
     pub fn apply_event(&self, scope: &str, event: Event<K>) -> Vec<Key> {
-        let mut guard = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        let state = &mut *guard;
         match event {
-            Event::Apply(object) => {
-                let object = self.strip(object);
-                let Some(key) = self.group_in(&state.groups, &object) else {
-                    return vec![];
-                };
-                let (name, groups) = (object.name_any(), &mut state.groups);
-                let group = groups.entry(key.clone()).or_default();
-                if let Some(before) = group.insert(name.clone(), Arc::clone(&object)) {
-                    let is_same = (self.rules.is_same)(&before, &object);
-                    return if is_same { vec![] } else { vec![key] };
-                }
-                let former = other_group(groups, &*object, Some(&key));
-                if let Some(former) = &former {
-                    remove(groups, former, &name);
-                }
-                iter::once(key).chain(former).collect()
-            }
-            Event::Delete(object) => {
-                let object = self.strip(object);
-                let Some(key) = self.group_in(&state.groups, &object) else {
-                    return vec![];
-                };
-                if let Some(removed) = remove(&mut state.groups, &key, &object.name_any()) {
-                    self.retain_deleted(state, removed);
-                }
-                vec![key]
-            }
+            Event::Apply(object) => self.update(self.prepare(object)),
+            Event::Delete(object) => self.delete(self.prepare(object)),
             Event::Init => {
-                state
-                    .pending_lists
-                    .insert(scope.to_owned(), BTreeMap::new());
+                let mut state = self.write();
+                state.pending_lists.insert(scope.into(), Index::default());
                 vec![]
             }
             Event::InitApply(object) => {
-                let (object, pending_lists) =
-                    (self.strip(object), state.pending_lists.get_mut(scope));
-                if let (Some(key), Some(pending_lists)) = (self.group_of(&object), pending_lists) {
-                    let group = pending_lists.entry(key).or_default();
-                    group.insert(object.name_any(), object);
-                }
+                self.add_to_list(scope, self.prepare(object));
                 vec![]
             }
-            Event::InitDone => {
-                let in_scope = |key: &Key| scope.is_empty() || key.namespace == scope;
-                let listed = state.pending_lists.remove(scope).unwrap_or_default();
-                let before = state.groups.extract_if(.., |key, _| in_scope(key));
-                let before: Groups<K> = before.collect();
-                // Most groups are unchanged after a relist and need no reconcile.
-                let keys: BTreeSet<&Key> = before.keys().chain(listed.keys()).collect();
-                let differs = |key: &&Key| !self.is_same(before.get(*key), listed.get(*key));
-                let changed = keys.into_iter().filter(differs).cloned().collect();
-                let before = before.into_values().flat_map(BTreeMap::into_values);
-                // Objects missing from the new list were deleted while the watch was down.
-                let is_listed = |object: &Arc<K>| {
-                    let group = self.group_of(object).and_then(|key| listed.get(&key));
-                    group.is_some_and(|group| group.contains_key(&object.name_any()))
-                };
-                let removed = before.filter(|object| !is_listed(object));
-                removed.for_each(|object| self.retain_deleted(state, object));
-                state.groups.extend(listed);
-                let scope = scope.to_owned();
-                state.first_lists.insert(scope, FirstList::Complete);
-                changed
-            }
+            Event::InitDone => self.complete_list(scope),
         }
     }
+
+    fn read(&self) -> RwLockReadGuard<'_, State<K>> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State<K>> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn prepare(&self, mut object: K) -> Prepared<K> {
+        object.meta_mut().managed_fields = None;
+        // Stripping may set the label that determines the group.
+        (self.rules.strip)(&mut object);
+        let key = Key::of(&object);
+        let group = match self.rules.grouping {
+            Grouping::Label(label) => object.labels().get(label).map(|name| Key {
+                namespace: key.namespace.clone(),
+                name: name.clone(),
+            }),
+            Grouping::Own => Some(key.clone()),
+        };
+        let object = self.rules.storage.store(object);
+        Prepared { key, group, object }
+    }
+
+    fn is_same(&self, before: &Stored<K>, after: &Stored<K>) -> bool {
+        before == after || (self.rules.is_same)(&before.load(), &after.load())
+    }
+
+    fn update(&self, Prepared { key, group, object }: Prepared<K>) -> Vec<Key> {
+        let mut state = self.write();
+        let former = state.objects.get(&key).map(|entry| entry.group(&key));
+        // An object that has lost its label stays in its group, because it still exists and the
+        // label may be restored.
+        let Some(group) = group.or_else(|| former.clone()) else {
+            return vec![];
+        };
+        let replaced = state.objects.insert(&key, &group.name, object.clone());
+        drop(state);
+        let former = former.filter(|former| *former != group);
+        if former.is_none() && replaced.is_some_and(|it| self.is_same(&it.object, &object)) {
+            return vec![];
+        }
+        iter::once(group).chain(former).collect()
+    }
+
+    fn delete(&self, Prepared { key, group, .. }: Prepared<K>) -> Vec<Key> {
+        let mut state = self.write();
+        let Some(removed) = state.objects.remove(&key) else {
+            return Vec::from_iter(group);
+        };
+        self.retain_deleted(&mut state, &removed.object);
+        vec![removed.group(&key)]
+    }
+
+    fn retain_deleted(&self, state: &mut State<K>, object: &Stored<K>) {
+        if let Some(is_needed) = &self.rules.retain_deleted {
+            let object = object.load();
+            state.deleted.insert(Key::of(&*object), object);
+            state.deleted.retain(|_, object| is_needed(object));
+        }
+    }
+
+    fn add_to_list(&self, scope: &str, Prepared { key, group, object }: Prepared<K>) {
+        let mut state = self.write();
+        // Sharing unchanged objects keeps a relist from doubling the cache's memory.
+        let cached = state.objects.get(&key).map(|entry| &entry.object);
+        let object = cached
+            .filter(|it| **it == object)
+            .cloned()
+            .unwrap_or(object);
+        if let (Some(group), Some(list)) = (group, state.pending_lists.get_mut(scope)) {
+            list.insert(&key, &group.name, object);
+        }
+    }
+
+    /// Replaces the objects of `scope` with the listed ones, and returns the groups that differ.
+    fn complete_list(&self, scope: &str) -> Vec<Key> {
+        let mut state = self.write();
+        let listed = state.pending_lists.remove(scope).unwrap_or_default();
+        let mut unlisted = state.objects.take(scope);
+        let mut changed = BTreeSet::new();
+        for (key, after) in listed.entries() {
+            let before = unlisted.remove(&key);
+            let former = before.as_ref().map(|it| it.group(&key));
+            let group = after.group(&key);
+            if former.as_ref() != Some(&group)
+                || !before.is_some_and(|it| self.is_same(&it.object, &after.object))
+            {
+                changed.extend(iter::once(group).chain(former));
+            }
+        }
+        // These objects were deleted while the watch was down.
+        for (key, entry) in unlisted.entries() {
+            changed.insert(entry.group(&key));
+            self.retain_deleted(&mut state, &entry.object);
+        }
+        state.objects.extend(listed);
+        state.first_lists.insert(scope.into(), FirstList::Complete);
+        changed.into_iter().collect()
+    }
+}
+
+/// A stripped object that is ready to be cached.
+struct Prepared<K> {
+    key: Key,
+    /// `None` if the object lacks the label that determines its group.
+    group: Option<Key>,
+    object: Stored<K>,
 }
 
 /// Replaces an undecodable object in `event` with its last cached state, or drops the event if
 /// there is none. Decoding fails if the schema has changed or allows more than the Rust type. Such
 /// an object must neither end the watch nor appear deleted.
-fn decode_event<K: Resource + Clone>(cache: &Cache<K>, event: Event<Item<K>>) -> Option<Event<K>> {
+fn decode_event<K: Resource + Clone + PartialEq>(
+    cache: &Cache<K>,
+    event: Event<Item<K>>,
+) -> Option<Event<K>> {
     let read = |item: Item<K>| {
         let key = Key::of(&item);
         let kind = std::any::type_name::<K>();
         item.0.map_or_else(
             |error| {
                 tracing::warn!(kind, object = %key, %error, "cannot decode a Kubernetes object; using its last known state");
-                cache.find(&key)
+                cache.get(&key).map(Arc::unwrap_or_clone)
             },
             Some,
         )
@@ -434,7 +393,7 @@ pub async fn run_watch<K>(
     cache: Arc<Cache<K>>,
     changed: impl Fn(Key),
 ) where
-    K: Resource + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+    K: Resource + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
 {
     let config = config.timeout(WATCH_SECONDS).page_size(PAGE_SIZE);
     let mut stream = std::pin::pin!(watch(api, config).default_backoff());
@@ -467,5 +426,4 @@ fn is_refusal(error: &watcher::Error) -> bool {
 }
 
 #[cfg(test)]
-#[path = "cache_tests.rs"]
 mod tests;
