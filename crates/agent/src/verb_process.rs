@@ -2,7 +2,7 @@
 //!
 //! The wrapper is a subreaper, so it finds all descendants of the verb in any session. It kills
 //! them when the verb exits, the deadline passes, the result exceeds its size limit or the runtime
-//! closes standard input.
+//! closes standard input. Any data on standard input restarts the timeout.
 //!
 //! Invariant: no process of the call outlives the wrapper.
 
@@ -181,7 +181,7 @@ impl Signals {
 
 /// Waits until the verb exits or must be killed.
 fn watch(call: &VerbArguments, verb: Pid, signals: &Signals, forward: &mut Forward<'_>) -> CallEnd {
-    let started = Instant::now();
+    let mut started = Instant::now();
     let mut end = CallEnd::default();
     loop {
         if let Some((code, signal)) = process::reap(Some(verb)) {
@@ -193,10 +193,15 @@ fn watch(call: &VerbArguments, verb: Pid, signals: &Signals, forward: &mut Forwa
             Some(Killed::Deadline)
         } else if std::fs::metadata(&call.result).is_ok_and(|result| result.len() > RESULT_BYTES) {
             Some(Killed::ResultTooLarge)
-        } else if was_cancelled(signals, forward, left.min(Duration::from_millis(WATCH_MS))) {
-            Some(Killed::Cancelled)
         } else {
-            None
+            match next_request(signals, forward, left.min(Duration::from_millis(WATCH_MS))) {
+                Some(Request::Cancel) => Some(Killed::Cancelled),
+                Some(Request::RestartTimeout) => {
+                    started = Instant::now();
+                    None
+                }
+                None => None,
+            }
         };
         if killed.is_some() {
             end.killed = killed;
@@ -205,8 +210,14 @@ fn watch(call: &VerbArguments, verb: Pid, signals: &Signals, forward: &mut Forwa
     }
 }
 
-/// Waits for an event, forwards output and returns whether the call was cancelled.
-fn was_cancelled(signals: &Signals, forward: &mut Forward<'_>, wait: Duration) -> bool {
+/// A request from the agent's runtime process.
+enum Request {
+    Cancel,
+    RestartTimeout,
+}
+
+/// Waits for an event, forwards output and returns the request that arrived, if any.
+fn next_request(signals: &Signals, forward: &mut Forward<'_>, wait: Duration) -> Option<Request> {
     let stdin = std::io::stdin();
     let mut descriptors = vec![
         PollFd::new(signals.wakeups.as_fd(), PollFlags::POLLIN),
@@ -226,12 +237,13 @@ fn was_cancelled(signals: &Signals, forward: &mut Forward<'_>, wait: Duration) -
     if output {
         forward.read();
     }
-    let is_closed = control
-        && std::io::stdin()
-            .lock()
-            .read(&mut [0; 16])
-            .is_ok_and(|read| read == 0);
-    is_closed || signals.is_terminated()
+    let read = control.then(|| stdin.lock().read(&mut [0; 16]).ok());
+    match read.flatten() {
+        _ if signals.is_terminated() => Some(Request::Cancel),
+        Some(0) => Some(Request::Cancel),
+        Some(_) => Some(Request::RestartTimeout),
+        None => None,
+    }
 }
 
 /// Forwards the verb's output to the log, up to a byte budget.

@@ -6,6 +6,8 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::progress::Progress;
+
 /// Specification of the backup. Immutable.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -126,6 +128,10 @@ pub struct DatabaseBackupStatus {
     /// UID of the namespace that owns the backup data in the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace_uid: Option<String>,
+    /// Progress of a backup that has been running for more than ten seconds. The total is the size
+    /// of the previous backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Progress>,
     /// Details of the completed backup. For the Store method, set after the uploaded data has been
     /// read back and checked.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -5,6 +5,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::progress::Progress;
+
 /// An existing server whose data a new Database imports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -104,7 +106,7 @@ pub struct ImportStatus {
     pub warnings: Vec<String>,
     /// Progress of the current copy or comparison.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub progress: Option<ImportProgress>,
+    pub progress: Option<Progress>,
     /// Replication lag behind the source, in the engine's unit. Absent if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
@@ -117,22 +119,6 @@ pub struct ImportStatus {
     /// Internal, not covered by API compatibility. The latest cutover that was processed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cutover: Option<CutoverState>,
-}
-
-/// Estimated progress of a copy or comparison.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ImportProgress {
-    /// Size of the completed work.
-    pub done_bytes: u64,
-    /// Size of all the work.
-    pub total_bytes: u64,
-    /// Average rate. Absent until progress has been measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes_per_second: Option<u64>,
-    /// Time left at the average rate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub remaining_seconds: Option<u64>,
 }
 
 /// What a cutover operation requests from the Database's controller.

@@ -29,6 +29,7 @@ pub mod link;
 pub mod metadata;
 pub mod operation;
 mod placement;
+pub mod progress;
 pub mod protection;
 pub mod reason;
 pub mod rollout;

@@ -5,6 +5,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::progress::Progress;
+
 /// Backup destination and policy of a Database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -200,6 +202,12 @@ pub struct ProtectionStatus {
     /// Name of the masking image that completed successfully.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub masked_by: Option<String>,
+    /// Progress of a restore that has been running for more than ten seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_progress: Option<Progress>,
+    /// The last time at which `restoreProgress` showed more data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_restore_progress_time: Option<Time>,
     /// Failed restore attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_failures: Option<RestoreFailures>,

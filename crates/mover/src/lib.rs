@@ -55,6 +55,7 @@ mod continuity;
 mod drafting;
 mod expiry;
 mod fork;
+mod progress;
 mod set;
 
 use std::cell::Cell;
@@ -70,6 +71,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use crate::member::{Member, VerbFailed};
+use crate::progress::Meter;
 use crate::repository::{Depth, Repository};
 use crate::search::{NotArchivedYet, Refused};
 use crate::store::Store;
@@ -104,6 +106,10 @@ pub trait Surroundings: Sync {
     fn now(&self) -> Timestamp;
     /// Sleeps for the given duration.
     fn pause(&self, time: Duration);
+    /// Returns the time between two progress reports of a backup or restore.
+    fn report_interval(&self) -> Duration {
+        progress::REPORT_INTERVAL
+    }
 }
 
 /// Takes a backup, retrying on failure. The data comes from a single member (`Scope::Cluster`) or
@@ -115,11 +121,16 @@ pub fn back_up(
 ) -> Outcome {
     let sources = set::ShareSources::default();
     retry_on_members(cluster, environment, |access, member| {
-        let upload = |repository: &Repository| match request.method.scope {
-            Scope::Cluster => backup::stream(repository, member, request),
-            Scope::Member => sources.upload(repository, &access.members, request),
+        let meter = Meter::start(&access.members, None);
+        let upload = |repository: &Repository| {
+            let uploaded = match request.method.scope {
+                Scope::Cluster => backup::stream(repository, member, request),
+                Scope::Member => sources.upload(repository, &access.members, request),
+            };
+            uploaded.inspect(|_| meter.mark_complete())
         };
-        backup::take(access, request, upload, || environment.now())
+        let take = || backup::take(access, request, upload, || environment.now());
+        meter.report_during(&**member, environment, take)
     })
 }
 

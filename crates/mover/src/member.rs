@@ -6,13 +6,14 @@
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backlot_api::job::{self, Cluster, Keys};
 use backlot_standard::backup::{
     ArchiveReport, DATA_PATH, LOG_PATH, LOG_TAIL_PATH, LogTail, MAX_SEGMENT_BYTES, PARAMS_HEADER,
-    REPORT_TRAILER, Report, is_segment_name,
+    REPORT_TRAILER, Report, TRANSFER_PATH, TransferReport, is_segment_name,
 };
 use backlot_standard::layout::names;
 use backlot_standard::result::Exit;
@@ -32,6 +33,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -39,7 +41,9 @@ use tokio_rustls::TlsConnector;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(50);
-/// Timeout for a verb. The agent enforces a shorter one.
+/// Timeout for a progress report. It is short, because the end of a job waits for it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time that a verb may run without receiving data. The agent enforces a shorter one.
 const VERB_TIMEOUT: Duration = Duration::from_hours(25);
 /// Timeout for the next bytes of a backup. The engine may run a checkpoint before it sends any.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(30);
@@ -77,6 +81,13 @@ pub trait Member: Send + Sync {
     /// # Errors
     /// Fails if the request, `input` or the verb fails.
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value>;
+    /// Returns the number of bytes that all verbs have sent to or received from this client.
+    fn transferred_bytes(&self) -> u64;
+    /// Sends the progress of a backup or restore, which the member passes on to the operator.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
+    fn report_transfer(&self, report: &TransferReport) -> Result<()>;
     /// Lists the oldest log segments that are waiting on the member to be archived, sorted by name.
     ///
     /// # Errors
@@ -130,6 +141,7 @@ pub struct Agent {
     /// Address of the last successful connection. Kubernetes may delete the DNS name before the
     /// pod.
     last_address: Mutex<Option<SocketAddr>>,
+    transferred_bytes: Arc<AtomicU64>,
 }
 
 type Body = BoxBody<Bytes, io::Error>;
@@ -161,6 +173,7 @@ impl Agent {
                 member: member.clone(),
                 tls: tls.clone(),
                 last_address: Mutex::default(),
+                transferred_bytes: Arc::default(),
             }) as Arc<dyn Member>)
         };
         cluster.members.iter().map(agent).collect()
@@ -186,8 +199,12 @@ impl Agent {
         *self.last_address.lock().await = stream.get_ref().0.peer_addr().ok();
         let stream = TokioIo::new(stream);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
-        tokio::spawn(connection);
+        // If this future is dropped after a timeout, the set aborts the connection. Otherwise an
+        // upload could wait forever for an agent that has stopped reading.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(connection);
         let response = sender.send_request(request).await?;
+        tasks.detach_all();
         if response.status() == StatusCode::OK {
             return Ok(response);
         }
@@ -217,6 +234,23 @@ impl Agent {
         self.wait(RESPONSE_TIMEOUT, async {
             read_body(self.send(request).await?, max_bytes).await
         })
+    }
+}
+
+/// Waits for `work`. Fails if `progress` has the same value at the start and the end of a period of
+/// `limit`.
+async fn while_progressing<T>(
+    limit: Duration,
+    progress: impl Fn() -> u64,
+    work: impl Future<Output = T>,
+) -> Result<T> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        let before = progress();
+        match timeout(limit, &mut work).await {
+            Err(_) if progress() != before => {}
+            result => return Ok(result?),
+        }
     }
 }
 
@@ -259,6 +293,7 @@ impl Member for Agent {
             runtime: self.runtime.clone(),
             chunk: Bytes::new(),
             report: None,
+            transferred_bytes: Arc::clone(&self.transferred_bytes),
         }))
     }
 
@@ -277,25 +312,40 @@ impl Member for Agent {
         };
         std::thread::scope(|scope| {
             let sent = scope.spawn(move || {
-                let mut upload = Upload(chunks);
+                let mut upload = Upload {
+                    chunks,
+                    transferred_bytes: &self.transferred_bytes,
+                };
                 let sent = input.map_or(Ok(()), |input| input(&mut upload));
                 // If the verb has stopped reading, its own report explains the failure.
                 let broken =
                     io::Error::other("the backup data to send to the member cannot be read");
                 sent.or_else(|error| {
                     upload
-                        .0
+                        .chunks
                         .blocking_send(Err(broken))
                         .map_or(Ok(()), |()| Err(error))
                 })
             });
             let response =
                 async { output(&read_body(self.send(request).await?, MAX_RESPONSE_BYTES).await?) };
-            let response = self.wait(limit, response);
+            let response = while_progressing(limit, || self.transferred_bytes(), response);
+            let response = self.runtime.block_on(response).flatten();
+            let response = response.with_context(|| self.member.name.clone());
             sent.join()
                 .map_err(|_| anyhow!("the thread that reads the backup data panicked"))??;
             response
         })
+    }
+
+    fn transferred_bytes(&self) -> u64 {
+        self.transferred_bytes.load(Ordering::Relaxed)
+    }
+
+    fn report_transfer(&self, report: &TransferReport) -> Result<()> {
+        let request =
+            head(Method::PUT, TRANSFER_PATH).body(full(serde_json::to_string(report)?))?;
+        self.wait(REPORT_TIMEOUT, self.send(request)).map(drop)
     }
 
     fn segments(&self) -> Result<Vec<String>> {
@@ -356,15 +406,18 @@ impl Member for Agent {
     }
 }
 
-struct Upload(mpsc::Sender<io::Result<Frame<Bytes>>>);
+struct Upload<'a> {
+    chunks: mpsc::Sender<io::Result<Frame<Bytes>>>,
+    transferred_bytes: &'a AtomicU64,
+}
 
-impl io::Write for Upload {
+impl io::Write for Upload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self
-            .0
-            .blocking_send(Ok(Frame::data(Bytes::copy_from_slice(bytes))));
-        sent.map(|()| bytes.len())
-            .map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let frame = Frame::data(Bytes::copy_from_slice(bytes));
+        let sent = self.chunks.blocking_send(Ok(frame));
+        sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        (self.transferred_bytes).fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -377,6 +430,7 @@ struct Download {
     body: Incoming,
     chunk: Bytes,
     report: Option<http::HeaderValue>,
+    transferred_bytes: Arc<AtomicU64>,
 }
 
 impl Read for Download {
@@ -398,6 +452,7 @@ impl Read for Download {
         }
         let length = into.len().min(self.chunk.len());
         self.chunk.copy_to_slice(&mut into[..length]);
+        (self.transferred_bytes).fetch_add(length as u64, Ordering::Relaxed);
         Ok(length)
     }
 }
@@ -409,5 +464,22 @@ impl Stream for Download {
             .as_ref()
             .context("the backup stream ended without a result from the image's backup command")?;
         output(&BASE64.decode(report)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_times_out_only_without_progress() {
+        let (started, week) = (Instant::now(), Duration::from_hours(7 * 24));
+        let steady = || started.elapsed().as_secs();
+        let result = while_progressing(VERB_TIMEOUT, steady, sleep(week)).await;
+        assert!(result.is_ok());
+        let result = while_progressing(VERB_TIMEOUT, || 1, sleep(week)).await;
+        assert!(result.is_err());
     }
 }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::log::{Log, Mark, restored_bytes};
 use crate::member::{Input, Member, VerbFailed};
+use crate::progress::Meter;
 use crate::repository::{Depth, Reader, Repository, Snapshot};
 use crate::{ClusterAccess, Surroundings, search};
 
@@ -34,6 +35,8 @@ pub struct Found {
     params: Value,
     log: Log,
     end: Option<Mark>,
+    /// Estimated size of the backup and the log, in bytes. `None` for a volume snapshot.
+    total_bytes: Option<u64>,
     /// The backup and the point in time that the restored data will reflect.
     pub restored: Restored,
 }
@@ -60,8 +63,8 @@ pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Fou
     // The backup already contains an idle log's last segment, which may since have been lost.
     let end = end.filter(|end| taken.log_from.as_ref() <= Some(&end.segment));
     let replayed = segments(&log, taken.log_from.as_ref(), end.as_ref())?;
-    let bytes = restored_bytes(replayed.iter().map(|it| &it.1))
-        .saturating_add(taken.bytes_per_member(choice.spread_over));
+    let log_bytes = restored_bytes(replayed.iter().map(|it| &it.1));
+    let bytes = log_bytes.saturating_add(taken.bytes_per_member(choice.spread_over));
     if let Some(capacity) = choice.max_bytes.filter(|capacity| bytes > *capacity) {
         bail!(search::Refused(format!(
             "backup {} needs {} MiB per member{}, but a volume holds only {} MiB; raise \
@@ -83,6 +86,7 @@ pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Fou
             backup_completion_time,
         },
         params: json!({"method": record.method, "version": record.version}),
+        total_bytes: Some(log_bytes.saturating_add(taken.bytes)),
         backup: Some((repository, snapshot.clone())),
         log,
         end,
@@ -98,6 +102,7 @@ fn after_volume(access: &ClusterAccess, volume: &Volume, choice: &Choice) -> Res
             backup_completion_time: None,
         },
         params: json!({"version": volume.version}),
+        total_bytes: None,
         backup: None,
         end,
         log,
@@ -116,49 +121,13 @@ pub fn send_backup(
     found: Found,
     environment: &impl Surroundings,
 ) -> Result<Restored> {
-    let log_from = if let Some((repository, snapshot)) = &found.backup {
-        let reader = repository.reader()?;
-        let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);
-        found.call(first, json!({"part": "backup"}), &mut write)?;
-        found.send_shares(access, &reader, snapshot)?;
-        snapshot.record.taken.log_from.clone()
-    } else {
-        // The agent fills in the directory.
-        let params = json!({"part": "backup", "directory": ""});
-        let output: BackupOutput =
-            serde_json::from_value(found.call(first, params, &mut |_| Ok(()))?)?;
-        output.log_from.filter(|name| is_segment_name(name))
-    };
-    for (name, object) in segments(&found.log, log_from.as_ref(), found.end.as_ref())? {
-        let mut write = |into: &mut dyn Write| Ok(into.write_all(&found.log.read(&object)?)?);
-        found.call(
-            first,
-            json!({"part": "segment", "segment": name}),
-            &mut write,
-        )?;
-    }
-    let mut params = json!({"part": "end", "masked": choice.mask.is_some()});
-    if let Some(end) = &found.end {
-        params["segment"] = json!(end.segment);
-        if let Some(time) = choice.time {
-            params["time"] = json!(time);
-        }
-    }
-    if let Some(position) = &choice.position {
-        params["position"] = json!(position);
-    }
-    let mask = choice.mask.as_deref().unwrap_or_default();
-    let mut write = |into: &mut dyn Write| Ok(into.write_all(mask.as_bytes())?);
-    // A running cluster records its progress, so a brief outage need not repeat the whole load.
-    let mut retries = 0..choice.spread_over.map_or(0, |_| END_RETRIES);
-    loop {
-        match found.call(first, params.clone(), &mut write) {
-            Err(error) if is_postponed(&error) && retries.next().is_some() => {
-                environment.pause(END_RETRY_DELAY);
-            }
-            ended => return ended.map(|_| found.restored),
-        }
-    }
+    let meter = Meter::start(&access.members, found.total_bytes);
+    meter.report_during(first, environment, || {
+        found.send_data(access, first)?;
+        meter.mark_complete();
+        found.send_end(first, choice, environment)
+    })?;
+    Ok(found.restored)
 }
 
 fn is_postponed(error: &anyhow::Error) -> bool {
@@ -167,6 +136,63 @@ fn is_postponed(error: &anyhow::Error) -> bool {
 }
 
 impl Found {
+    /// Sends all parts except `end`.
+    fn send_data(&self, access: &ClusterAccess, first: &dyn Member) -> Result<()> {
+        let log_from = if let Some((repository, snapshot)) = &self.backup {
+            let reader = repository.reader()?;
+            let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);
+            self.call(first, json!({"part": "backup"}), &mut write)?;
+            self.send_shares(access, &reader, snapshot)?;
+            snapshot.record.taken.log_from.clone()
+        } else {
+            // The agent fills in the directory.
+            let params = json!({"part": "backup", "directory": ""});
+            let output: BackupOutput =
+                serde_json::from_value(self.call(first, params, &mut |_| Ok(()))?)?;
+            output.log_from.filter(|name| is_segment_name(name))
+        };
+        for (name, object) in segments(&self.log, log_from.as_ref(), self.end.as_ref())? {
+            let mut write = |into: &mut dyn Write| Ok(into.write_all(&self.log.read(&object)?)?);
+            self.call(
+                first,
+                json!({"part": "segment", "segment": name}),
+                &mut write,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Sends the part `end`, with the recovery target and the masking statements.
+    fn send_end(
+        &self,
+        first: &dyn Member,
+        choice: &Choice,
+        environment: &impl Surroundings,
+    ) -> Result<()> {
+        let mut params = json!({"part": "end", "masked": choice.mask.is_some()});
+        if let Some(end) = &self.end {
+            params["segment"] = json!(end.segment);
+            if let Some(time) = choice.time {
+                params["time"] = json!(time);
+            }
+        }
+        if let Some(position) = &choice.position {
+            params["position"] = json!(position);
+        }
+        let mask = choice.mask.as_deref().unwrap_or_default();
+        let mut write = |into: &mut dyn Write| Ok(into.write_all(mask.as_bytes())?);
+        // A running cluster records its progress, so a brief outage need not repeat the whole load.
+        let mut retries = 0..choice.spread_over.map_or(0, |_| END_RETRIES);
+        loop {
+            match self.call(first, params.clone(), &mut write) {
+                Err(error) if is_postponed(&error) && retries.next().is_some() => {
+                    environment.pause(END_RETRY_DELAY);
+                }
+                ended => return ended.map(drop),
+            }
+        }
+    }
+
     fn call(&self, member: &dyn Member, mut params: Value, input: Input<'_>) -> Result<Value> {
         for (name, value) in self.params.as_object().into_iter().flatten() {
             params[name] = value.clone();

@@ -17,6 +17,8 @@ pub const LOG_PATH: &str = "/v1/log";
 /// HTTP path at which the log archiver waits for a member to terminate, and confirms that its final
 /// log segments are archived. Since 0.12.
 pub const LOG_TAIL_PATH: &str = "/v1/log-tail";
+/// HTTP path to which a mover sends a [`TransferReport`]. Since 0.13.
+pub const TRANSFER_PATH: &str = "/v1/transfer";
 /// Header with a verb's parameters, a JSON object.
 pub const PARAMS_HEADER: &str = "backlot-params";
 /// Name of the HTTP trailer that carries a backup's outcome: a [`Report`] as base64-encoded JSON.
@@ -237,6 +239,23 @@ pub struct LogTail {
     /// The time, in Unix seconds, up to which the final log segments contain all writes. Only a
     /// leader that shut down cleanly reports it.
     pub complete_until: Option<i64>,
+}
+
+/// Progress of a backup or restore, as measured by its mover. Sizes are uncompressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TransferReport {
+    /// Time of the measurement, in Unix seconds.
+    pub time: i64,
+    /// Bytes that the current attempt has transferred.
+    pub done_bytes: u64,
+    /// Estimated number of bytes to transfer. Absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total_bytes: Option<u64>,
+    /// Average rate of the current attempt.
+    pub bytes_per_second: u64,
+    /// Whether all data has been transferred. The backup or restore is not complete yet.
+    pub is_complete: bool,
 }
 
 /// Result of the archiver's latest check of the store. Times are Unix seconds.

@@ -82,6 +82,9 @@ pub struct MemberStatus {
     /// Since 0.12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<crate::backup::ArchiveReport>,
+    /// The latest progress report of a backup or restore, which may have ended since. Since 0.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<crate::backup::TransferReport>,
     /// Status of the replication link, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkReport>,

@@ -139,6 +139,36 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              progress:
+                description: Progress of a backup that has been running for more than ten seconds. The total is the size of the previous backup.
+                nullable: true
+                properties:
+                  bytesPerSecond:
+                    description: Average rate. Absent until progress has been measured.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  doneBytes:
+                    description: Uncompressed size of the completed work, in bytes.
+                    format: int64
+                    minimum: 0.0
+                    type: integer
+                  remainingSeconds:
+                    description: Time left at the average rate. Absent if the rate or the total is unknown.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  totalBytes:
+                    description: Estimated size of all the work, in bytes. Absent if it is unknown.
+                    format: int64
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                required:
+                - doneBytes
+                type: object
               result:
                 description: Details of the completed backup. For the Store method, set after the uploaded data has been read back and checked.
                 nullable: true

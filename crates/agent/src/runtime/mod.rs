@@ -431,6 +431,7 @@ fn load_state(
         warnings: verb::warnings::Warnings::default(),
         log: None,
         archive: None,
+        transfer: None,
         led_until: None,
         log_tail: None,
         leads: false,

@@ -122,6 +122,7 @@ impl Runtime {
             restored: state.history.restored,
             log: state.log,
             archive: state.log.and(state.archive.clone()),
+            transfer: state.transfer,
             link: state.link_report(),
             import: state.import.clone().map(Box::new),
             blocked: state

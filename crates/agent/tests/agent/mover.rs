@@ -256,3 +256,55 @@ fn an_incomplete_spool_is_offered_to_a_late_archiver_but_not_reported_as_complet
         "{tail}"
     );
 }
+
+/// Starts a ready member whose `backup` and `restore` time out after two seconds.
+fn member_with_short_timeouts() -> (TestMember, Client) {
+    let (mut member, mover) = member_with("restorePhase: running");
+    let rules = "verbs:\n  backup: {timeoutSeconds: 2}\n  restore: {timeoutSeconds: 2}";
+    member.edit_manifest("verbs:", rules);
+    member.bootstrap();
+    member.wait("ready", || {
+        member.operator.get("/readyz").unwrap().status == 200
+    });
+    (member, mover)
+}
+
+#[test]
+fn a_backup_times_out_only_if_it_sends_no_data() {
+    let (member, mover) = member_with_short_timeouts();
+    member.behave("backup", "for i in $(seq 25); do echo row; sleep 0.2; done");
+    let slow = trailer(&call(&mover, "backup", &json!({}), b""));
+    assert_eq!(slow["exit"], "done", "{slow}");
+    member.behave("backup", "echo row; while sleep 0.2; do echo log >&2; done");
+    let stalled = trailer(&call(&mover, "backup", &json!({}), b""));
+    let message = stalled["message"].as_str().unwrap();
+    assert!(message.contains("2 s without transferring"), "{message}");
+}
+
+#[test]
+fn a_restore_times_out_only_if_it_reads_no_data() {
+    let (member, mover) = member_with_short_timeouts();
+    let mut restoring = view(3, true);
+    restoring.restoring = true;
+    member.send_view(&restoring);
+    let (part, data) = (json!({"part": "backup"}), vec![0; 25 << 20]);
+    let read = "for i in $(seq 25); do head -c 1048576 >/dev/null; sleep 0.2; done";
+    member.behave("restore", read);
+    let slow = call(&mover, "restore", &part, &data).json();
+    assert_eq!(slow["exit"], "done", "{slow}");
+    member.behave("restore", "sleep 60");
+    let stalled = call(&mover, "restore", &part, b"rows").json();
+    assert_eq!(stalled["exit"], "unknown", "{stalled}");
+}
+
+#[test]
+fn a_movers_progress_appears_in_the_status() {
+    let (mut member, mover) = member();
+    member.bootstrap();
+    let report = json!({"time": 7, "doneBytes": 5, "bytesPerSecond": 1, "isComplete": false});
+    let body = report.to_string();
+    let put = |client: &Client| client.request("PUT", "/v1/transfer", "", body.as_bytes());
+    assert_ne!(put(&member.operator).unwrap().status, 200);
+    assert_eq!(put(&mover).unwrap().status, 200);
+    assert_eq!(json!(member.status().transfer), report);
+}

@@ -15,8 +15,8 @@ use serde_json::json;
 
 use super::mover::{self, JobState, Work};
 use super::{
-    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, creation_time, is_leader, is_unfinished,
-    seconds_between, set_condition, verification,
+    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, backup_result, creation_time, is_leader,
+    is_unfinished, seconds_between, set_condition, transfer, verification,
 };
 use crate::lifecycle::stopping;
 use crate::model::conditions::Conditions as _;
@@ -27,8 +27,8 @@ use crate::records::staging;
 
 /// Seconds that a backup waits for members, or for its backup pod to start.
 const START_TIMEOUT_SECONDS: i64 = 3600;
-/// Seconds after which a running backup no longer prevents a namespace without running backups from
-/// starting one under the store's concurrency limit.
+/// Seconds after which a running backup no longer counts against the store's concurrency limit for
+/// other namespaces.
 const SLOT_SECONDS: i64 = 3600;
 
 /// Fails the unfinished backups of a missing Database after 30 seconds. The delay allows for a
@@ -116,17 +116,32 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             "the backup pod reported a result that belongs to a different task, so the backup \
              cannot be confirmed",
         )),
-        Some(JobState::Running) => State::Open(
-            Reason::Running,
-            "the backup pod is running; if the BackupStore is unreachable or a member \
-             restarts, the pod retries and logs the cause"
-                .to_owned(),
-        ),
+        Some(JobState::Running) => update_progress(facts, subject, &mut status),
         Some(JobState::Waiting(_)) | None => {
             start_mover(facts, subject, backup, &status, step).unwrap_or_else(State::Failed)
         }
     };
     record(facts, backup, status, &state, step);
+}
+
+/// Returns the state of a backup whose mover is running, and stores its progress in `status`.
+fn update_progress(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    status: &mut DatabaseBackupStatus,
+) -> State {
+    let own = subject.own_backups(facts).into_iter().rev();
+    let previous_bytes = own
+        .filter_map(|it| backup_result(it))
+        .map(|it| it.bytes)
+        .find(|bytes| *bytes > 0);
+    let transfer =
+        transfer::read_progress(facts, subject, previous_bytes, "verifying the stored data");
+    status.progress = transfer.as_ref().map(|it| it.progress);
+    let no_report = "the backup pod is running; if the BackupStore is unreachable or a member \
+                     restarts, the pod retries and logs the cause";
+    let message = transfer.map_or(no_report.to_owned(), |it| it.message);
+    State::Open(Reason::Running, message)
 }
 
 fn job(backup: &DatabaseBackup) -> String {
@@ -286,15 +301,14 @@ fn is_busy(facts: &Facts<'_>, store: &BackupStore) -> bool {
         names::parse_mover(&pod.name_any()).is_some_and(|it| it.0 == facts.store_access.namespace)
     };
     let slots = store.spec.max_concurrent_backups as usize;
-    if writing.clone().any(|pod| is_own(pod)) {
-        // The other half is reserved for namespaces with no running backup.
-        return writing.count() >= slots / 2;
-    }
     let is_recent = |pod: &Pod| {
         pod.creation_timestamp()
             .is_none_or(|it| seconds_between(it.0, facts.now) < SLOT_SECONDS)
     };
-    writing.filter(|pod| is_recent(pod)).count() >= slots
+    // The other half is reserved for namespaces with no running backup.
+    let has_own = writing.clone().any(|pod| is_own(pod));
+    let available = if has_own { slots / 2 } else { slots };
+    writing.filter(|pod| is_own(pod) || is_recent(pod)).count() >= available
 }
 
 fn backup_request(
@@ -390,6 +404,9 @@ pub(super) fn record(
     state: &State,
     step: &mut Step,
 ) {
+    if !matches!(state, State::Open(Reason::Running, _)) {
+        status.progress = None;
+    }
     let mut set = |condition| {
         set_condition(
             &mut status.conditions,

@@ -47,6 +47,7 @@ mod preflight;
 mod presence;
 mod restore;
 mod schedule;
+mod transfer;
 mod verdict;
 mod verification;
 mod volume_snapshots;

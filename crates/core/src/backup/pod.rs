@@ -139,7 +139,11 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     });
     let mut spec = restricted_spec(container, &volumes);
     spec["serviceAccountName"] = json!(audience.map(|_| account));
-    if is_archiver {
+    // A transfer takes time in proportion to the data, so it times out only without progress.
+    if matches!(
+        task,
+        Task::Archive(_) | Task::Backup(..) | Task::Restore(..)
+    ) {
         spec["activeDeadlineSeconds"] = Value::Null;
     }
     spec

@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use super::mover::{self, JobState, Work};
 use super::{
     Facts, REQUEUE_BUSY, RESTORED, Step, Subject, find, is_unfinished, masking, preflight,
-    seconds_between, volume_snapshots,
+    seconds_between, transfer, volume_snapshots,
 };
 use crate::model::conditions::Conditions as _;
 use crate::model::pods;
@@ -41,6 +41,9 @@ pub(super) fn advance(
     step: &mut Step,
 ) -> bool {
     let database = subject.database();
+    if let Some(backup) = &mut status.backup {
+        backup.restore_progress = None;
+    }
     if let Some(switch) = origin::completed_switch(database) {
         if !switch.upgrade {
             subject.set_condition(status, (RESTORED, true, Reason::Restored, &switch.summary));
@@ -65,6 +68,7 @@ pub(super) fn advance(
     }
     let (recipients, has_data) = recipients(subject, backup.restored.is_some());
     let job = format!("restore-{}", subject.desired.cluster_uid);
+    let headline = format!("a backup of {} is being restored", from.database_name);
     let state = match mover::run(facts, &job) {
         Some(JobState::Ended(Outcome::Restored(restored), _)) if backup.restored.is_none() => {
             (backup.restored, backup.restore_failures) = (Some(restored), None);
@@ -73,7 +77,7 @@ pub(super) fn advance(
         }
         Some(JobState::Running) => {
             step.job = Some(job);
-            // The last failure stays in the status until an attempt succeeds.
+            report_progress(facts, subject, &headline, status);
             return true;
         }
         _ if has_data => finish(facts, subject, from, status, step),
@@ -100,12 +104,11 @@ pub(super) fn advance(
             }
         }
     };
-    let progress = format!("a backup of {} is being restored", from.database_name);
     match &state {
         Ok(Some(message)) => {
             subject.set_condition(status, (RESTORED, true, Reason::Restored, message));
         }
-        Ok(None) => subject.set_condition(status, (RESTORED, false, Reason::Restoring, &progress)),
+        Ok(None) => subject.set_condition(status, (RESTORED, false, Reason::Restoring, &headline)),
         Err(Refusal { reason, message }) => {
             subject.set_condition(status, (RESTORED, false, *reason, message));
         }
@@ -113,6 +116,29 @@ pub(super) fn advance(
     step.requeue_after = Some(REQUEUE_BUSY);
     // A Database that accepts clients is backed up even while its verification is pending.
     !has_data || subject.is_closed() || step.job.is_some() && state.is_ok()
+}
+
+/// Stores the progress of the running mover in `status`. `headline` names the restored backup.
+fn report_progress(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    headline: &str,
+    status: &mut DatabaseStatus,
+) {
+    let transfer = transfer::read_progress(facts, subject, None, "the engine is loading the data");
+    let stored = subject.database().status.as_ref();
+    let before = stored.and_then(|it| it.backup.as_ref()?.restore_progress);
+    let backup = status.backup.get_or_insert_default();
+    backup.restore_progress = transfer.as_ref().map(|it| it.progress);
+    if backup.restore_progress.map(|it| it.done_bytes) > before.map(|it| it.done_bytes) {
+        backup.last_restore_progress_time = Some(facts.now.into());
+    }
+    // The last failure stays in the condition until an attempt succeeds.
+    if find(&status.conditions, RESTORED).is_some_and(|it| it.reason == Reason::Restoring) {
+        let detail = transfer.map(|it| format!(": {}", it.message));
+        let message = format!("{headline}{}", detail.unwrap_or_default());
+        subject.set_condition(status, (RESTORED, false, Reason::Restoring, &message));
+    }
 }
 
 /// Records a failed restore attempt, unless it was already counted. Returns the resulting state of

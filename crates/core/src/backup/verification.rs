@@ -142,18 +142,19 @@ fn record_result(
     };
     let summary = observed.and_then(|status| status.summary.as_deref());
     let timeout_message = format!(
-        "the backup under verification was not restored within a day: {}",
+        "the restore of the backup under verification made no progress for a day: {}",
         summary.unwrap_or_default()
     );
     // An exceeded quota or a missing ConfigMap does not show that the backup is bad.
     let cannot_start = observed
         .and_then(|it| find(&it.conditions, "Ready"))
         .is_some_and(|it| has_reason(it, &[Reason::QuotaExceeded, Reason::InvalidFile]));
+    let last_progress = observed
+        .and_then(|it| it.backup.as_ref()?.last_restore_progress_time.clone())
+        .or(verification_database.creation_timestamp());
     let condition = match restored.filter(is_over) {
         Some(it) => (VERIFIED, it.status == "True", Reason::of(it), &*it.message),
-        None if seconds_between(verification_database.creation_timestamp()?.0, facts.now) > DAY
-            && !cannot_start =>
-        {
+        None if seconds_between(last_progress?.0, facts.now) > DAY && !cannot_start => {
             (VERIFIED, false, Reason::RestoreFailed, &*timeout_message)
         }
         None => return None,

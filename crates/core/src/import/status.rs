@@ -1,12 +1,12 @@
 //! Computes `status.import`, and the import's part in the Database's conditions.
 
 use backlot_api::Reason;
-use backlot_api::import::{ImportMode, ImportPhase, ImportProgress, ImportStatus};
+use backlot_api::import::{ImportMode, ImportPhase, ImportStatus};
 use backlot_api::labels::SKIP_IMPORT_CLEANUP;
+use backlot_api::progress::Progress;
 use backlot_standard::import::{ImportReport, StepOutcome};
-use jiff::SignedDuration;
 
-use crate::model::quantity::format_approximate;
+use crate::model::progress;
 use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::Snapshot;
 use crate::planning::desired::Desired;
@@ -59,7 +59,7 @@ pub(crate) fn of(snapshot: &Snapshot, desired: Option<&Desired>) -> Option<Box<I
         Some(headline(&status, record.mode, desired).to_owned()),
         is_unattended.then(|| "waiting for a member to run this step".to_owned()),
         output.message,
-        status.progress.as_ref().map(describe_progress),
+        status.progress.as_ref().map(progress::describe),
         status
             .lag
             .map(|lag| format!("lag {lag} {}", unit.unwrap_or("changes"))),
@@ -105,29 +105,9 @@ fn headline(status: &ImportStatus, mode: ImportMode, desired: Option<&Desired>) 
     }
 }
 
-fn progress(report: &ImportReport) -> Option<ImportProgress> {
-    let (done_bytes, total_bytes) = (report.output.done_bytes, report.output.total_bytes);
-    let left = total_bytes.saturating_sub(done_bytes);
-    (total_bytes > 0).then(|| ImportProgress {
-        done_bytes,
-        total_bytes,
-        bytes_per_second: report.bytes_per_second,
-        remaining_seconds: report
-            .bytes_per_second
-            .and_then(|rate| left.checked_div(rate)),
-    })
-}
-
-fn describe_progress(progress: &ImportProgress) -> String {
-    let [done, total] = [progress.done_bytes, progress.total_bytes].map(format_approximate);
-    let Some((rate, left)) = progress.bytes_per_second.zip(progress.remaining_seconds) else {
-        return format!("{done} of {total}");
-    };
-    let left = SignedDuration::from_secs(left.try_into().unwrap_or(i64::MAX));
-    format!(
-        "{done} of {total} at {}/s, {left:#} left",
-        format_approximate(rate)
-    )
+fn progress(report: &ImportReport) -> Option<Progress> {
+    let (done, total) = (report.output.done_bytes, report.output.total_bytes);
+    (total > 0).then(|| progress::estimate(done, Some(total), report.bytes_per_second))
 }
 
 /// Why an import keeps clients out, if it does.

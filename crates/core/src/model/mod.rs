@@ -12,5 +12,6 @@ pub(crate) mod calendar;
 pub(crate) mod conditions;
 pub(crate) mod gates;
 pub(crate) mod operation_status;
+pub(crate) mod progress;
 pub(crate) mod reason;
 pub(crate) mod rotation;

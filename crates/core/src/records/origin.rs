@@ -8,6 +8,7 @@ use backlot_standard::manifest::Manifest;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use crate::model::progress;
 use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::Snapshot;
 use crate::records::import_record;
@@ -116,6 +117,9 @@ pub(crate) fn is_from_snapshot(database: &Database, claim: &PersistentVolumeClai
 /// data. `None` if the Database is not being restored.
 pub(crate) fn restore_activity(database: &Database, bootstrap_member: &str) -> Option<Activity> {
     let (from, condition) = (of(database)?, restored_condition(database));
+    let backup = database.status.as_ref().and_then(|it| it.backup.as_ref());
+    let progress = backup.and_then(|it| it.restore_progress.as_ref());
+    let progress = progress.map(|it| format!(": {}", progress::describe(it)));
     Some(
         match condition.filter(|condition| condition.reason != Reason::Restoring) {
             Some(condition) if condition.reason == Reason::RestoreRetrying => {
@@ -125,8 +129,9 @@ pub(crate) fn restore_activity(database: &Database, bootstrap_member: &str) -> O
             None => working(
                 Reason::Restoring,
                 format!(
-                    "{bootstrap_member} is restoring a backup of {}",
-                    from.database_name
+                    "{bootstrap_member} is restoring a backup of {}{}",
+                    from.database_name,
+                    progress.unwrap_or_default()
                 ),
             ),
         },

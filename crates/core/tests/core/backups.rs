@@ -344,3 +344,56 @@ fn exceeded_quota_does_not_fail_verification() {
         assert_eq!(fixture.temporary_database.is_none(), is_evaluated);
     }
 }
+
+#[test]
+fn a_running_backup_reports_progress_relative_to_the_previous_backup() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
+    let newest = |fixture: &Fixture| json!(fixture.backups.last().unwrap().status);
+    let message = |fixture: &Fixture| newest(fixture)["conditions"][0]["message"].take();
+    fixture.settle();
+    let pod = &fixture.mover.as_ref().unwrap().1;
+    assert!(json!(pod)["spec"]["activeDeadlineSeconds"].is_null());
+    fixture.report_transfer(40, None, false);
+    assert_eq!(message(&fixture), "copied 40Mi at 1Mi/s");
+    fixture.complete("a", &["a"]);
+    assert!(newest(&fixture)["progress"].is_null());
+    let status = fixture.backups[0].status.as_mut().unwrap();
+    status.result.as_mut().unwrap().bytes = 100 << 20;
+
+    fixture.pass(24 * 60);
+    fixture
+        .mover
+        .as_mut()
+        .unwrap()
+        .1
+        .metadata
+        .creation_timestamp = Some(fixture.now.into());
+    fixture.settle();
+    assert!(newest(&fixture)["progress"].is_null(), "an old report");
+    fixture.report_transfer(40, None, false);
+    assert_eq!(message(&fixture), "copied 40Mi of 100Mi at 1Mi/s, 1m left");
+    assert_eq!(newest(&fixture)["progress"]["remainingSeconds"], 60);
+    fixture.report_transfer(120, None, false);
+    assert_eq!(message(&fixture), "copied 120Mi at 1Mi/s");
+    fixture.report_transfer(130, None, true);
+    assert_eq!(
+        message(&fixture),
+        "copied 130Mi of 130Mi; verifying the stored data"
+    );
+}
+
+#[test]
+fn a_verification_times_out_only_without_progress() {
+    let backup = json!({"storeName": "vault", "verify": "Weekly"});
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": backup}));
+    let has_failed = |it: &Fixture| json!(it.backups).to_string().contains("made no progress");
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    fixture.pass(23 * 60);
+    let status = json!({"backup": {"lastRestoreProgressTime": fixture.now}});
+    fixture.temporary_database.as_mut().unwrap().status = read(status);
+    fixture.pass(23 * 60);
+    assert!(!has_failed(&fixture));
+    fixture.pass(2 * 60);
+    assert!(has_failed(&fixture));
+}

@@ -12,7 +12,7 @@ use backlot_core::backup::{self, BackupAction, Facts};
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{Counterpart, Observed, Snapshot};
 use backlot_core::records::staging;
-use backlot_standard::backup::{ArchiveReport, LogStatus};
+use backlot_standard::backup::{ArchiveReport, LogStatus, TransferReport};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use serde::de::DeserializeOwned;
@@ -37,6 +37,7 @@ pub struct Fixture {
     pub temporary_database: Option<Database>,
     pub log: Option<LogStatus>,
     pub archive: Option<ArchiveReport>,
+    pub transfer: Option<TransferReport>,
     pub other_movers: Vec<Shared<Pod>>,
     /// A member that always reports that it holds restored data, whatever the other members report.
     pub restored_member: Option<&'static str>,
@@ -75,6 +76,7 @@ impl Fixture {
             temporary_database: None,
             log: None,
             archive: None,
+            transfer: None,
             other_movers: vec![],
             restored_member: None,
             presence: Some(json!("done")),
@@ -99,6 +101,7 @@ impl Fixture {
             if let Observed::Known(status) = agent {
                 status.log = self.log;
                 status.archive.clone_from(&self.archive);
+                status.transfer = self.transfer;
                 status.restored |= self.restored_member == Some(&status.member);
             }
         }
@@ -232,6 +235,20 @@ impl Fixture {
             "version": self.world.database.status.as_ref().map(|it| &it.version),
         });
         self.answer(&json!({"taken": {"taken": taken, "kept": kept}}));
+    }
+
+    /// Reports that the running mover has copied `done` MiB at 1 MiB/s, ten seconds after its start.
+    pub fn report_transfer(&mut self, done: u64, total: Option<u64>, is_complete: bool) {
+        self.mover.as_mut().unwrap().1.metadata.creation_timestamp = Some(self.now.into());
+        self.now += SignedDuration::from_secs(10);
+        self.transfer = Some(TransferReport {
+            time: self.now.as_second(),
+            done_bytes: done << 20,
+            total_bytes: total.map(|total| total << 20),
+            bytes_per_second: 1 << 20,
+            is_complete,
+        });
+        self.settle();
     }
 
     pub fn assert(&self, kind: &str, begin: &str) {

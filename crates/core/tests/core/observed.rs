@@ -174,6 +174,7 @@ impl Member {
             restored: false,
             log: None,
             archive: None,
+            transfer: None,
             link: None,
             import: None,
             nearly_full: BTreeMap::new(),

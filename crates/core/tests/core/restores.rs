@@ -437,3 +437,29 @@ fn staged_members_spool_their_log_if_the_target_archives_it() {
         assert_eq!(view.log_archive, archives);
     }
 }
+
+#[test]
+fn a_running_restore_reports_progress() {
+    let mut fixture = Fixture::new(json!({"members": 1, "restoreFrom": from()}));
+    let progress =
+        |it: &Fixture| json!(it.world.database.status)["backup"]["restoreProgress"].take();
+    fixture.settle();
+    fixture.report_transfer(40, Some(100), false);
+    let text = "40Mi of 100Mi at 1Mi/s, 1m left";
+    assert!(fixture.world.condition("Restored").ends_with(text));
+    assert_eq!(progress(&fixture)["remainingSeconds"], 60);
+    fixture.world.step();
+    let summary = json!(fixture.world.database.status)["summary"].to_string();
+    assert!(summary.contains(text), "{summary}");
+    let reported = json!(fixture.now);
+    fixture.pass(2);
+    assert!(progress(&fixture).is_null(), "the report is outdated");
+    assert!(
+        fixture
+            .world
+            .condition("Restored")
+            .ends_with("is being restored")
+    );
+    let backup = json!(fixture.world.database.status)["backup"].take();
+    assert_eq!(backup["lastRestoreProgressTime"], reported);
+}

@@ -187,6 +187,8 @@ fn backup_slots_are_shared_among_namespaces() {
     for (running, minutes, starts) in [
         (&["default"][..], 0, true),
         (&["default", "a"], 0, false),
+        (&["default", "a"], 60, true),
+        (&["default", "default"], 60, false),
         (&["a", "a", "b"], 0, true),
         (&["a", "a", "b", "c"], 0, false),
         (&["a", "a", "b", "c"], 60, true),

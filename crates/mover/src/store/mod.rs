@@ -11,6 +11,7 @@ mod quota;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use backlot_api::backup_store::StoreLocation;
@@ -34,6 +35,24 @@ pub(crate) struct WriteFailed;
 /// Path prefix of the test objects that check access to the store. It cannot collide with backups,
 /// because it is not a valid namespace name.
 const PROBES: &str = "_probes";
+
+/// Timeout of one request, including its retries. A mover's pod has no deadline, so this is what
+/// ends a job whose network file system hangs.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(30);
+
+async fn with_timeout<T>(
+    request: impl Future<Output = object_store::Result<T>>,
+) -> object_store::Result<T> {
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
+    result.map_err(|_| object_store::Error::Generic {
+        store: "backup store",
+        source: format!(
+            "no response within {} minutes",
+            REQUEST_TIMEOUT.as_secs() / 60
+        )
+        .into(),
+    })?
+}
 
 /// A handle to one prefix of an object store.
 #[derive(Clone, Debug)]
@@ -61,7 +80,10 @@ impl Store {
     /// # Errors
     /// Fails if the directory does not exist or is inaccessible.
     pub fn directory(runtime: &Handle, path: &std::path::Path) -> Result<Self> {
-        let files = LocalFileSystem::new_with_prefix(path)?.with_fsync(true);
+        let path = path.to_owned();
+        let opened = runtime.spawn_blocking(|| LocalFileSystem::new_with_prefix(path));
+        let files = runtime.block_on(with_timeout(async { opened.await? }))?;
+        let files = files.with_fsync(true);
         Ok(Self::new(runtime, Arc::new(files)))
     }
 
@@ -100,6 +122,14 @@ impl Store {
         self
     }
 
+    /// Runs one request to the store, and fails after [`REQUEST_TIMEOUT`].
+    fn wait<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> object_store::Result<T> {
+        self.runtime.block_on(with_timeout(request))
+    }
+
     fn path_of(&self, name: &str) -> Path {
         self.prefix
             .parts()
@@ -120,17 +150,21 @@ impl Store {
     /// # Errors
     /// Fails if the store cannot be listed.
     pub fn list_after(&self, name: &str) -> Result<Vec<(String, u64)>> {
+        // Outside the runtime's context, a directory would be listed by blocking calls, which no
+        // timeout can interrupt.
+        let context = self.runtime.enter();
         let objects = match name {
             "" => self.objects.list(Some(&self.prefix)),
             name => self
                 .objects
                 .list_with_offset(Some(&self.prefix), &self.path_of(name)),
         };
+        drop(context);
         // Some stores ignore the offset.
         let after = self.path_of(name);
         let objects = objects.try_filter(|it| std::future::ready(it.location > after));
         let named = objects.map_ok(|it| (it.location.filename().unwrap_or("").to_owned(), it.size));
-        let found: Result<Vec<_>, _> = self.runtime.block_on(named.try_collect());
+        let found: Result<Vec<_>, _> = self.wait(named.try_collect());
         let mut found = found.context("cannot list objects in the backup store")?;
         found.sort();
         Ok(found)
@@ -143,8 +177,7 @@ impl Store {
     pub fn directories(&self) -> Result<Vec<String>> {
         let found = self.objects.list_with_delimiter(Some(&self.prefix));
         let found = self
-            .runtime
-            .block_on(found)
+            .wait(found)
             .context("cannot list objects in the backup store")?;
         let names = found.common_prefixes.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
@@ -155,10 +188,7 @@ impl Store {
     /// # Errors
     /// Fails if the store cannot be read.
     pub fn size(&self, name: &str) -> Result<Option<u64>> {
-        match self
-            .runtime
-            .block_on(self.objects.head(&self.path_of(name)))
-        {
+        match self.wait(self.objects.head(&self.path_of(name))) {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             found => Ok(Some(found.context("the backup store cannot be read")?.size)),
         }
@@ -176,9 +206,7 @@ impl Store {
                 None => self.objects.get(&path).await?.bytes().await,
             }
         };
-        self.runtime
-            .block_on(read)
-            .context("the backup store cannot be read")
+        self.wait(read).context("the backup store cannot be read")
     }
 
     /// Reads an object; `None` if the store reports that it does not exist.
@@ -222,7 +250,7 @@ impl Store {
     pub fn write(&self, name: &str, chunks: Vec<Bytes>) -> Result<()> {
         let path = self.path_of(name);
         let put = self.objects.put(&path, chunks.into_iter().collect());
-        self.runtime.block_on(put).map(drop).context(WriteFailed)
+        self.wait(put).map(drop).context(WriteFailed)
     }
 
     /// Checks the store by writing, reading and listing an object of size `bytes`.
@@ -247,7 +275,7 @@ impl Store {
             drop(result.is_ok().then(|| probes.remove(&name)));
             sender.send(result.map(drop))
         });
-        let reply = reply.recv_timeout(std::time::Duration::from_secs(30));
+        let reply = reply.recv_timeout(Duration::from_secs(30));
         reply.ok().context(
             "the backup store did not respond within 30 seconds: check its endpoint and the \
              network",
@@ -259,10 +287,7 @@ impl Store {
     /// # Errors
     /// Fails if the store rejects the deletion.
     pub fn remove(&self, name: &str) -> Result<()> {
-        match self
-            .runtime
-            .block_on(self.objects.delete(&self.path_of(name)))
-        {
+        match self.wait(self.objects.delete(&self.path_of(name))) {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             result => result.context("cannot delete from the backup store"),
         }
@@ -272,5 +297,14 @@ impl Store {
 impl std::fmt::Display for Store {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.prefix.fmt(formatter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_hangs_fails() {
+        let error = super::with_timeout::<()>(std::future::pending()).await;
+        assert!(error.unwrap_err().to_string().contains("no response"));
     }
 }

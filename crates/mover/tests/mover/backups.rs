@@ -182,3 +182,25 @@ fn store_faults_never_cause_a_restore_of_wrong_data() {
     println!("{failed} of {seeds} backups failed at first");
     assert!(failed > 0, "no fault had an effect");
 }
+
+#[test]
+fn only_long_transfers_report_their_progress() {
+    let mut fixture = Fixture::new();
+    fixture.set_data(&noise(1, 600_000));
+    let reports = |it: &Fixture| std::mem::take(&mut it.members[0].state().transfer_reports);
+    fixture.back_up("short", 5).unwrap();
+    assert_eq!(reports(&fixture), []);
+
+    fixture.report_interval = std::time::Duration::from_millis(1);
+    let backup = fixture.back_up("long", 5).unwrap();
+    let sent = reports(&fixture);
+    assert!(!sent.is_empty() && sent.iter().all(|it| it.total_bytes.is_none()));
+
+    fixture.members[0].state().awaits_complete_report = true;
+    fixture.data_of(&backup.snapshot).unwrap();
+    let last = reports(&fixture).pop().unwrap();
+    assert_eq!(
+        (last.done_bytes, last.total_bytes),
+        (600_000, Some(600_000))
+    );
+}

@@ -12,7 +12,7 @@ use backlot_api::job::{BackupRequest, Choice, Cluster, Outcome};
 use backlot_mover::member::{Input, Member, Stream};
 use backlot_mover::store::Store;
 use backlot_mover::{ClusterAccess, Surroundings};
-use backlot_standard::backup::{ArchiveReport, LogTail};
+use backlot_standard::backup::{ArchiveReport, LogTail, TransferReport};
 use backlot_standard::verb::Verb;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -63,6 +63,10 @@ pub struct MemberState {
     pub confirmed: Option<i64>,
     /// The completely received parts of a restore, with their parameters.
     pub received: Vec<(Value, Vec<u8>)>,
+    /// Whether the part `end` of a restore lasts until the transfer is reported as complete.
+    pub awaits_complete_report: bool,
+    pub transferred_bytes: u64,
+    pub transfer_reports: Vec<TransferReport>,
 }
 
 #[derive(Clone)]
@@ -105,7 +109,7 @@ impl Member for FakeMember {
     }
 
     fn backup(&self, params: &Value) -> Result<Box<dyn Stream>> {
-        let state = self.reach()?;
+        let mut state = self.reach()?;
         let complete = |bytes: &[u8], output| {
             Ok(Box::new(FakeStream(Cursor::new(bytes.into()), None, output)) as _)
         };
@@ -128,6 +132,7 @@ impl Member for FakeMember {
         let mut data = state.data[edge(share)..edge(share + 1)].to_vec();
         let (length, how) = state.breaks.unzip();
         data.truncate(length.unwrap_or(usize::MAX));
+        state.transferred_bytes += data.len() as u64;
         let output = json!({
             "logFrom": state.last, "share": share, "segmentRollover": state.rollover, "lineage": state.history.last(),
         });
@@ -135,6 +140,12 @@ impl Member for FakeMember {
     }
 
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value> {
+        let awaits_report = |state: &MemberState| {
+            state.awaits_complete_report && !state.transfer_reports.iter().any(|it| it.is_complete)
+        };
+        while params["part"] == "end" && awaits_report(&self.state()) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         let mut state = self.reach()?;
         if verb == Verb::RotateLog {
             ensure!(state.is_leader, "{} does not lead", self.0);
@@ -155,8 +166,18 @@ impl Member for FakeMember {
         }
         let mut bytes = vec![];
         input.unwrap()(&mut bytes)?;
+        state.transferred_bytes += bytes.len() as u64;
         state.received.push((params.clone(), bytes));
         Ok(json!({"logFrom": state.last}))
+    }
+
+    fn transferred_bytes(&self) -> u64 {
+        self.state().transferred_bytes
+    }
+
+    fn report_transfer(&self, report: &TransferReport) -> Result<()> {
+        self.state().transfer_reports.push(*report);
+        Ok(())
     }
 
     fn segments(&self) -> Result<Vec<String>> {
@@ -341,6 +362,7 @@ pub struct Fixture {
     pub password: String,
     /// Optional fields added to each backup request.
     pub options: Value,
+    pub report_interval: Duration,
     clock: AtomicI64,
 }
 
@@ -359,6 +381,7 @@ impl Fixture {
             scope: "cluster",
             password: PASSWORD.into(),
             options: json!({}),
+            report_interval: Duration::from_hours(1),
             clock: 1_800_000_000.into(),
             runtime,
             faulty,
@@ -454,6 +477,10 @@ impl Surroundings for Fixture {
 
     fn now(&self) -> Timestamp {
         Timestamp::from_second(self.clock.load(Ordering::SeqCst)).unwrap()
+    }
+
+    fn report_interval(&self) -> Duration {
+        self.report_interval
     }
 
     fn pause(&self, time: Duration) {

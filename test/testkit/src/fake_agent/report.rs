@@ -150,6 +150,7 @@ impl State {
             restored: false,
             log: None,
             archive: None,
+            transfer: None,
             nearly_full: BTreeMap::new(),
             warnings: vec![],
             full_at_bytes: BTreeMap::new(),

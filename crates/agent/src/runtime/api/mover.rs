@@ -5,12 +5,12 @@
 //! complete.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 
 use backlot_standard::backup::{
-    DATA_PATH, LOG_PATH, LOG_TAIL_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, is_segment_name,
+    DATA_PATH, LOG_PATH, LOG_TAIL_PATH, PARAMS_HEADER, REPORT_TRAILER, Report, TRANSFER_PATH,
+    is_segment_name,
 };
 use backlot_standard::request::CallReason;
 use backlot_standard::result::Exit;
@@ -24,7 +24,7 @@ use hyper::header::{HeaderMap, HeaderValue, TRAILER};
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use crate::args::Stream;
@@ -33,6 +33,7 @@ use crate::runtime::api::respond::{Body, error, json};
 use crate::runtime::marks::RESTORED;
 use crate::runtime::spool;
 use crate::runtime::state::{State, fresh};
+use crate::runtime::verb::call::DataPipe;
 use crate::runtime::verb::directory::Outcome;
 use crate::runtime::verb::request::Call;
 use crate::runtime::{Runtime, disk, snapshot_source};
@@ -58,6 +59,13 @@ pub async fn answer(runtime: Rc<Runtime>, request: Request<Incoming>) -> Respons
         }
         _ if path == LOG_TAIL_PATH && request.method() == Method::DELETE => {
             runtime.update(|state| state.log_tail = None);
+            Ok(json(StatusCode::OK, &()))
+        }
+        _ if path == TRANSFER_PATH && request.method() == Method::PUT => {
+            match body(request).await {
+                Ok(report) => runtime.update(|state| state.transfer = Some(report)),
+                Err(response) => return response,
+            }
             Ok(json(StatusCode::OK, &()))
         }
         (None, Some(rest)) => log(&runtime, rest, request).await,
@@ -180,8 +188,15 @@ fn back_up(runtime: Rc<Runtime>, call: Call) -> io::Result<Response<Body>> {
     let reader = pipe::Receiver::from_owned_fd(reader.into())?;
     let (frames, receiver) = mpsc::channel(2);
     tokio::task::spawn_local(async move {
-        let called = runtime.call_with(&call, Some((Stream::Out, writer.into())));
-        let work = async { tokio::try_join!(async { Ok(called.await) }, send(reader, &frames)) };
+        let activity = Notify::new();
+        let data = DataPipe {
+            direction: Stream::Out,
+            pipe: writer.into(),
+            activity: &activity,
+        };
+        let called = runtime.call_with(&call, Some(data));
+        let sent = send(reader, &frames, || activity.notify_one());
+        let work = async { tokio::try_join!(async { Ok(called.await) }, sent) };
         let outcome = tokio::select! {
             done = work => done.ok(),
             () = frames.closed() => None,
@@ -208,7 +223,11 @@ async fn engine_stopping(runtime: &Runtime) {
     while runtime.state.borrow().is_running() && changed.changed().await.is_ok() {}
 }
 
-async fn send(mut from: impl AsyncRead + Unpin, frames: &Frames) -> io::Result<()> {
+async fn send(
+    mut from: impl AsyncRead + Unpin,
+    frames: &Frames,
+    on_sent: impl Fn(),
+) -> io::Result<()> {
     loop {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
         if from.read_buf(&mut chunk).await? == 0 {
@@ -216,6 +235,7 @@ async fn send(mut from: impl AsyncRead + Unpin, frames: &Frames) -> io::Result<(
         }
         let sent = timeout(STALL_TIMEOUT, frames.send(Frame::data(chunk.freeze()))).await?;
         sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        on_sent();
     }
 }
 
@@ -227,7 +247,13 @@ async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Resu
     if is_end {
         record_snapshot_use(runtime, "the restore was interrupted".to_owned()).await?;
     }
-    let called = runtime.call_with(call, Some((Stream::In, OwnedFd::from(reader))));
+    let activity = Notify::new();
+    let data = DataPipe {
+        direction: Stream::In,
+        pipe: reader.into(),
+        activity: &activity,
+    };
+    let called = runtime.call_with(call, Some(data));
     // If the body fails, the verb is cancelled while its pipe is still open, so it never sees EOF.
     let fed = async {
         while let Some(frame) = timeout(STALL_TIMEOUT, body.frame()).await? {
@@ -238,6 +264,7 @@ async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Resu
                 // The verb has exited. Its outcome contains the reason.
                 break;
             }
+            activity.notify_one();
         }
         writer = None;
         Ok::<_, io::Error>(())
@@ -315,7 +342,7 @@ async fn log(
             // `Content-Length` lets the mover detect a truncated read.
             let length = file.metadata().await?.len();
             let (frames, receiver) = mpsc::channel(2);
-            tokio::task::spawn_local(async move { send(file, &frames).await });
+            tokio::task::spawn_local(async move { send(file, &frames, || ()).await });
             let mut response = Response::new(Body::Frames(receiver));
             let headers = response.headers_mut();
             headers.insert(hyper::header::CONTENT_LENGTH, length.into());

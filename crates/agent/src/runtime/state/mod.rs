@@ -89,6 +89,8 @@ pub struct State {
     pub raised_memory: u64,
     /// The log archiver's latest report on whether the backups and archived log are restorable.
     pub archive: Option<backlot_standard::backup::ArchiveReport>,
+    /// The latest progress report of a mover.
+    pub transfer: Option<backlot_standard::backup::TransferReport>,
     /// When the container began to terminate, in Unix seconds. Set only if this member was the
     /// leader at that time.
     pub led_until: Option<i64>,

@@ -11,6 +11,9 @@ use backlot_standard::layout;
 use backlot_standard::request::Request;
 use backlot_standard::result::Exit;
 use backlot_standard::verb::{Lane, Verb, VerbRule};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::ChildStdin;
+use tokio::sync::Notify;
 
 use crate::args::Stream;
 use crate::log::{self, Level};
@@ -22,6 +25,29 @@ use crate::runtime::{Runtime, base_env};
 /// How long after a verb's timeout the agent stops waiting for it, even if its process still
 /// exists.
 const GRACE: Duration = Duration::from_secs(10);
+/// Minimum time between two restarts of a verb's timeout. It is well below the shortest timeout.
+const RESTART_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pipe through which a verb writes a backup or reads the data to restore.
+pub struct DataPipe<'a> {
+    /// Whether the verb reads or writes.
+    pub direction: Stream,
+    /// The verb's end of the pipe.
+    pub pipe: OwnedFd,
+    /// Notified when data has passed through the pipe, which restarts the verb's timeout (SPEC §4).
+    pub activity: &'a Notify,
+}
+
+/// Waits for activity, and then makes the verb's wrapper process restart the timeout.
+async fn restart_timeout(activity: Option<&Notify>, control: Option<&mut ChildStdin>) {
+    let Some((activity, control)) = activity.zip(control) else {
+        return std::future::pending().await;
+    };
+    tokio::time::sleep(RESTART_INTERVAL).await;
+    activity.notified().await;
+    // The write fails only if the wrapper has exited, which the caller detects.
+    let _ = control.write_all(b".").await;
+}
 
 impl Runtime {
     /// Waits for conflicting verb calls to finish, runs the verb and returns its outcome.
@@ -31,7 +57,7 @@ impl Runtime {
 
     /// Runs an image command (verb), optionally streaming backup or restore data through a pipe.
     /// Dropping the future cancels the command.
-    pub async fn call_with(&self, call: &Call, data: Option<(Stream, OwnedFd)>) -> Outcome {
+    pub async fn call_with(&self, call: &Call, data: Option<DataPipe<'_>>) -> Outcome {
         let Ok(image) = &self.image else {
             return Outcome::failed(
                 Exit::Failed,
@@ -174,10 +200,11 @@ impl Runtime {
         rule: VerbRule,
         directory: CallDirectory,
         env: BTreeMap<String, String>,
-        data: Option<(Stream, OwnedFd)>,
+        data: Option<DataPipe<'_>>,
     ) -> Outcome {
         let deadline = Duration::from_secs(u64::from(rule.timeout_seconds));
-        let (stream, pipe) = data.unzip();
+        let activity = data.as_ref().map(|it| it.activity);
+        let (stream, pipe) = data.map(|it| (it.direction, it.pipe)).unzip();
         let spawned = tokio::process::Command::new("/proc/self/exe")
             .args(directory.arguments(&self.settings.paths, verb, rule, self.lock()))
             .args(stream.map(Stream::word))
@@ -193,12 +220,16 @@ impl Runtime {
             }
         };
         // Closing this pipe kills the verb and its descendants. A runtime crash closes it too.
-        let control = child.stdin.take();
-        let in_time = tokio::select! {
-            waited = tokio::time::timeout(deadline + GRACE, child.wait()) => waited.is_ok(),
-            () = self.lanes.cancelled(rule.lane) => {
-                drop(control);
-                tokio::time::timeout(GRACE, child.wait()).await.is_ok()
+        let mut control = child.stdin.take();
+        let mut cancelled = std::pin::pin!(self.lanes.cancelled(rule.lane));
+        let in_time = loop {
+            tokio::select! {
+                waited = tokio::time::timeout(deadline + GRACE, child.wait()) => break waited.is_ok(),
+                () = restart_timeout(activity, control.as_mut()) => {}
+                () = &mut cancelled => {
+                    drop(control);
+                    break tokio::time::timeout(GRACE, child.wait()).await.is_ok();
+                }
             }
         };
         if !in_time {

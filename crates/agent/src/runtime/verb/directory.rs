@@ -256,9 +256,15 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
     }
     match end.killed {
         Some(Killed::Deadline) => {
+            let transfers = [Verb::Backup, Verb::Restore].map(Verb::name);
+            let detail = if transfers.contains(&verb) {
+                " without transferring data"
+            } else {
+                ""
+            };
             let message = format!(
-                "the image's command timed out: {verb} was killed after {timeout} s, along with \
-                 its child processes"
+                "the image's command timed out: {verb} was killed after {timeout} s{detail}, \
+                 along with its child processes"
             );
             return Outcome::failed(Exit::Unknown, "DeadlineExceeded", message);
         }

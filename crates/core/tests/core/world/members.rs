@@ -514,6 +514,7 @@ impl World {
             restored: self.restored,
             log: None,
             archive: None,
+            transfer: None,
             link: self.link(name),
             nearly_full: full.iter().map(|it| ("data".into(), it.0)).collect(),
             warnings: agent.warnings.clone(),
