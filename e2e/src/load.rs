@@ -23,7 +23,7 @@ pub struct Load {
 
 impl Load {
     /// Creates a ready Database with a client. Top-level fields of `spec` override the profile's
-    /// defaults.
+    /// defaults. `spec.components` may set the members of optional components only.
     ///
     /// # Errors
     ///
@@ -39,12 +39,15 @@ impl Load {
             object["spec"][field] = value.clone();
         }
         fixture.kubectl.apply(&object.to_string())?;
-        database.wait_ready(profile.members)?;
+        let components = spec["components"].as_array().into_iter().flatten();
+        let optional: u64 = components.filter_map(|it| it["members"].as_u64()).sum();
+        let members = profile.members + u32::try_from(optional)?;
+        database.wait_ready(members)?;
         database.start_client(&fixture.image("client")?)?;
         database.write(1, 20)?;
         Ok(Self {
             database,
-            members: profile.members,
+            members,
             last: 20,
         })
     }

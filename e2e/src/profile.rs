@@ -112,6 +112,8 @@ pub struct Capabilities {
     pub version: String,
     /// Whether one member is the leader.
     pub has_leader: bool,
+    /// The optional component whose members only vote, if there is one.
+    pub dedicated_voters: Option<String>,
     /// The party that elects the leader.
     pub elections: Elections,
     /// The error texts of refused clients.
@@ -212,6 +214,8 @@ impl Profile {
         let mut versions = crate::versions::read(&checkout().join("images").join(class))?;
         let password_format = manifest.account_password_format();
         let has_leader = (manifest.components.iter()).any(|it| it.leader != Leadership::None);
+        let data = manifest.component(manifest.bound_component());
+        let dedicated_voters = data.and_then(|it| it.joins.clone());
         Ok(Self {
             class: class.to_owned(),
             live,
@@ -219,6 +223,7 @@ impl Profile {
             backup: manifest.backup,
             capabilities: Capabilities {
                 has_leader,
+                dedicated_voters,
                 password_format,
                 elections: manifest.elections,
                 refusals: manifest.refusals,

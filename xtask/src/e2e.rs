@@ -69,6 +69,7 @@ pub fn scope(scenario: &str) -> Scope {
         "links_lose_no_write" => PerEngine(|it| it.family().is_some()),
         "log_archive" => PerEngine(|it| it.script("archive").is_some()),
         "major_upgrades" => PerEngine(|it| it.script("upgrade-blocker").is_some()),
+        "node_pools" => PerEngine(|it| it.capabilities.dedicated_voters.is_some()),
         "objects_are_declared" => PerEngine(|it| !it.objects.is_empty()),
         "operations" => PerEngine(Profile::has_agent_elections),
         "own_certificate" => PerEngine(|it| it.capabilities.tls_restarts.is_some()),

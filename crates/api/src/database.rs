@@ -20,7 +20,7 @@ pub use crate::group::{
 };
 use crate::import::{ImportFrom, ImportStatus};
 use crate::metadata::{InheritedMetadata, Metadata};
-pub use crate::placement::{Placement, Spread};
+pub use crate::placement::{ComponentPlacement, Placement, Spread};
 use crate::protection::{BackupSettings, ProtectionStatus, RestoreFrom};
 pub use crate::tls::{
     CertificateSecretRef, IssuerRef, Rotation, RotationPhase, RotationStatus, Tls, TlsMode,
@@ -192,6 +192,23 @@ impl DatabaseSpec {
         self.components.iter().find(|it| it.name == name)
     }
 
+    /// Returns the scheduling constraints of the named component: `placement` with the component's
+    /// overrides.
+    pub fn placement_of(&self, component: &str) -> Placement {
+        let common = self.placement.clone();
+        match self.component(component) {
+            Some(overrides) => overrides.placement.applied_to(common),
+            None => common,
+        }
+    }
+
+    /// Returns the StorageClass of the named component, or `None` for the default class.
+    pub fn storage_class_of(&self, component: &str) -> Option<&String> {
+        self.component(component)
+            .and_then(|it| it.storage.storage_class_name.as_ref())
+            .or(self.storage.storage_class_name.as_ref())
+    }
+
     /// Returns the overrides for the named component, adding an empty entry if there is none.
     pub fn component_or_insert(&mut self, name: &str) -> &mut ComponentOverride {
         let index = self.components.iter().position(|it| it.name == name);
@@ -320,6 +337,10 @@ pub struct ComponentOverride {
     /// Persistent storage of each member of the component.
     #[serde(default, skip_serializing_if = "ComponentStorage::is_empty")]
     pub storage: ComponentStorage,
+    /// Scheduling constraints of the component, for example to run it on its own node pool. Each
+    /// field that is set replaces the same field of `spec.placement`.
+    #[serde(default, skip_serializing_if = "ComponentPlacement::is_empty")]
+    pub placement: ComponentPlacement,
     /// Engine settings, merged over `spec.config`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::schema::settings")]
@@ -334,6 +355,11 @@ pub struct ComponentStorage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::quantity")]
     pub size: Option<Scalar>,
+    /// Name of the StorageClass. Defaults to `spec.storage.storageClassName`. Changing it moves the
+    /// component's members to new volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub storage_class_name: Option<String>,
 }
 
 impl ComponentStorage {

@@ -39,6 +39,53 @@ pub struct Placement {
     pub scheduler_name: Option<String>,
 }
 
+/// Scheduling constraints for one component. Each field that is set replaces the same field of
+/// `spec.placement`. All components use the same `zoneLabel`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ComponentPlacement {
+    /// Labels that a node must have to run a member. An empty map removes the selector of
+    /// `spec.placement`. A member is moved to a new volume if no matching node can access its
+    /// current one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::labels")]
+    pub node_selector: Option<BTreeMap<String, String>>,
+    /// Tolerations of the member pods. An empty list removes those of `spec.placement`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::tolerations")]
+    pub tolerations: Option<Vec<Toleration>>,
+    /// Makes anti-affinity mandatory, across Nodes or Zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<Spread>,
+    /// Name of the PriorityClass of the member pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub priority_class_name: Option<String>,
+    /// Name of a custom scheduler for the member pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub scheduler_name: Option<String>,
+}
+
+impl ComponentPlacement {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns `base` with the fields that this component sets.
+    pub fn applied_to(&self, base: Placement) -> Placement {
+        let own = self.clone();
+        Placement {
+            node_selector: own.node_selector.unwrap_or(base.node_selector),
+            tolerations: own.tolerations.unwrap_or(base.tolerations),
+            spread: own.spread.or(base.spread),
+            zone_label: base.zone_label,
+            priority_class_name: own.priority_class_name.or(base.priority_class_name),
+            scheduler_name: own.scheduler_name.or(base.scheduler_name),
+        }
+    }
+}
+
 /// Failure domain across which members must be spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Spread {

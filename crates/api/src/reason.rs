@@ -137,7 +137,7 @@ pub enum Reason {
     InvalidLease,
     /// The engine does not support the requested durability with this number of members.
     InvalidDurability,
-    /// A value in `spec.placement` or `spec.podMetadata` is invalid or not allowed.
+    /// A value in a `placement` or in `spec.podMetadata` is invalid or not allowed.
     InvalidPlacement,
     /// A label or annotation is invalid, restricted or managed by Backlot.
     InvalidMetadata,

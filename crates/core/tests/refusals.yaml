@@ -118,3 +118,9 @@
   edit: {placement: {tolerations: [{operator: Exists}]}}
   expected:
     - 'InvalidPlacement: spec.placement.tolerations[0]: a toleration for every taint refused: members would run on control-plane nodes. Tolerate only the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
+- shape: agent
+  edit: {components: [{name: data, placement: {nodeSelector: {nö: fast}, tolerations: [{operator: Exists}], priorityClassName: system-node-critical}}]}
+  expected:
+    - 'InvalidPlacement: spec.components[data].placement.tolerations[0]: a toleration for every taint refused: members would run on control-plane nodes. Tolerate only the taints of the nodes that are meant for databases, or ask an administrator to set the chart value controlPlaneNodes'
+    - 'InvalidPlacement: spec.components[data].placement.nodeSelector: `nö: fast` refused: not a valid label or taint. Use only letters, digits, ''-'', ''_'' and ''.'''
+    - 'InvalidPlacement: spec.components[data].placement.priorityClassName: `system-node-critical` refused: this PriorityClass is reserved for Kubernetes system pods. Use another PriorityClass, or ask an administrator to add it to the chart value allow.priorityClasses'

@@ -13,7 +13,7 @@
 
 mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::Reason;
 use backlot_api::database::ExposureType;
@@ -78,7 +78,7 @@ pub async fn plan(
         .collect();
     report
         .notes
-        .extend(missing_storage_class_note(client, &database).await);
+        .extend(missing_storage_class_notes(client, &database).await);
     report
         .notes
         .extend(volume_size_note(&database, &inspections));
@@ -144,17 +144,24 @@ fn volume_size_note(database: &Database, inspections: &Inspections) -> Option<St
     ))
 }
 
-/// Warns if the storage class does not exist. This is only a warning, because statically
+/// Warns about each storage class that does not exist. This is only a warning, because statically
 /// provisioned volumes need no class, and the caller may lack permission to check.
-async fn missing_storage_class_note(client: &Client, database: &Database) -> Option<String> {
-    let class = database.spec.storage.storage_class_name.as_ref()?;
-    let found = Api::<StorageClass>::all(client.clone())
-        .get_opt(class)
-        .await;
-    let note = format!(
-        "WARNING: StorageClass {class} does not exist. New members may wait for volumes indefinitely."
-    );
-    matches!(found, Ok(None)).then_some(note)
+async fn missing_storage_class_notes(client: &Client, database: &Database) -> Vec<String> {
+    let overrides = database.spec.components.iter();
+    let classes: BTreeSet<_> = overrides
+        .filter_map(|it| it.storage.storage_class_name.as_ref())
+        .chain(&database.spec.storage.storage_class_name)
+        .collect();
+    let (api, mut notes) = (Api::<StorageClass>::all(client.clone()), vec![]);
+    for class in classes {
+        if matches!(api.get_opt(class).await, Ok(None)) {
+            notes.push(format!(
+                "WARNING: StorageClass {class} does not exist. New members may wait for volumes \
+                 indefinitely."
+            ));
+        }
+    }
+    notes
 }
 
 /// Builds the state of the Database and its objects that the operator would see, as far as the

@@ -224,6 +224,63 @@ spec:
                       maxLength: 63
                       minLength: 1
                       type: string
+                    placement:
+                      description: Scheduling constraints of the component, for example to run it on its own node pool. Each field that is set replaces the same field of `spec.placement`.
+                      properties:
+                        nodeSelector:
+                          additionalProperties:
+                            maxLength: 63
+                            type: string
+                          description: Labels that a node must have to run a member. An empty map removes the selector of `spec.placement`. A member is moved to a new volume if no matching node can access its current one.
+                          maxProperties: 32
+                          type: object
+                        priorityClassName:
+                          description: Name of the PriorityClass of the member pods.
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        schedulerName:
+                          description: Name of a custom scheduler for the member pods.
+                          maxLength: 253
+                          minLength: 1
+                          nullable: true
+                          type: string
+                        spread:
+                          description: Makes anti-affinity mandatory, across Nodes or Zones.
+                          enum:
+                          - Nodes
+                          - Zones
+                          type: string
+                        tolerations:
+                          description: Tolerations of the member pods. An empty list removes those of `spec.placement`.
+                          items:
+                            description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
+                            properties:
+                              effect:
+                                description: Effect indicates the taint effect to match. Empty means match all taint effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
+                                maxLength: 16
+                                type: string
+                              key:
+                                description: Key is the taint key that the toleration applies to. Empty means match all taint keys. If the key is empty, operator must be Exists; this combination means to match all values and all keys.
+                                maxLength: 317
+                                type: string
+                              operator:
+                                description: Operator represents a key's relationship to the value. Valid operators are Exists and Equal. Defaults to Equal. Exists is equivalent to wildcard for value, so that a pod can tolerate all taints of a particular category.
+                                maxLength: 6
+                                type: string
+                              tolerationSeconds:
+                                description: TolerationSeconds represents the period of time the toleration (which must be of effect NoExecute, otherwise this field is ignored) tolerates the taint. By default, it is not set, which means tolerate the taint forever (do not evict). Zero and negative values will be treated as 0 (evict immediately) by the system.
+                                format: int64
+                                type: integer
+                              value:
+                                description: Value is the taint value the toleration matches to. If the operator is Exists, the value should be empty, otherwise just a regular string.
+                                maxLength: 63
+                                type: string
+                            type: object
+                          maxItems: 32
+                          type: array
+                      type: object
                     resources:
                       description: CPU and memory of each member. Replaces `spec.resources` entirely for this component.
                       nullable: true
@@ -285,6 +342,11 @@ spec:
                           nullable: true
                           pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
                           x-kubernetes-int-or-string: true
+                        storageClassName:
+                          description: Name of the StorageClass. Defaults to `spec.storage.storageClassName`. Changing it moves the component's members to new volumes.
+                          maxLength: 253
+                          nullable: true
+                          type: string
                       type: object
                   required:
                   - name
@@ -1044,6 +1106,11 @@ spec:
                     - snapshot
                     - time
                     type: object
+                  lastRestoreProgressTime:
+                    description: The last time at which `restoreProgress` showed more data.
+                    format: date-time
+                    nullable: true
+                    type: string
                   lastVerificationTime:
                     description: Time of the last successful restore verification.
                     format: date-time
@@ -1085,6 +1152,36 @@ spec:
                     required:
                     - count
                     - lastFailureTime
+                    type: object
+                  restoreProgress:
+                    description: Progress of a restore that has been running for more than ten seconds.
+                    nullable: true
+                    properties:
+                      bytesPerSecond:
+                        description: Average rate. Absent until progress has been measured.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      doneBytes:
+                        description: Uncompressed size of the completed work, in bytes.
+                        format: int64
+                        minimum: 0.0
+                        type: integer
+                      remainingSeconds:
+                        description: Time left at the average rate. Absent if the rate or the total is unknown.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      totalBytes:
+                        description: Estimated size of all the work, in bytes. Absent if it is unknown.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                    required:
+                    - doneBytes
                     type: object
                   restored:
                     description: Backup from which this Database was restored.
@@ -1762,24 +1859,24 @@ spec:
                         nullable: true
                         type: integer
                       doneBytes:
-                        description: Size of the completed work.
+                        description: Uncompressed size of the completed work, in bytes.
                         format: int64
                         minimum: 0.0
                         type: integer
                       remainingSeconds:
-                        description: Time left at the average rate.
+                        description: Time left at the average rate. Absent if the rate or the total is unknown.
                         format: int64
                         minimum: 0.0
                         nullable: true
                         type: integer
                       totalBytes:
-                        description: Size of all the work.
+                        description: Estimated size of all the work, in bytes. Absent if it is unknown.
                         format: int64
                         minimum: 0.0
+                        nullable: true
                         type: integer
                     required:
                     - doneBytes
-                    - totalBytes
                     type: object
                   requestedCutover:
                     description: Internal, not covered by API compatibility. The latest cutover that was requested.

@@ -47,7 +47,7 @@ pub struct Preview {
     /// Whether the edit needs approval regardless of the approval policy.
     #[serde(skip)]
     pub(crate) always_needs_approval: bool,
-    /// The reason why members cannot be moved to new volumes, if the edit requires such a move.
+    /// The field that requires a move to new volumes, and the reason why members cannot be moved.
     #[serde(skip)]
     pub(crate) impossible: Option<String>,
 }
@@ -235,10 +235,10 @@ fn membership(
             preview.kept.extend(stuck);
             Action::MoveOrRestart
         } else {
-            preview.impossible = preview
-                .impossible
-                .take()
-                .or_else(|| change::group_move_blocker(group));
+            if let Some(blocker) = change::group_move_blocker(group) {
+                let field = field_path_of_move(group, &why);
+                (preview.impossible).get_or_insert(format!("{field}: {why} refused: {blocker}"));
+            }
             Action::Move
         };
         let why = [vec![why.to_string()], change::differences_of(group, member)].concat();
@@ -318,6 +318,25 @@ fn restarts_for_listeners(group: &Group<'_>, before: &Desired) -> Vec<String> {
         .collect()
 }
 
+/// Returns the path of the spec field that makes the group's members move.
+fn field_path_of_move(group: &Group<'_>, why: &Misplacement) -> String {
+    let name = &group.record.component;
+    let own = group.snapshot.database.spec.component(name);
+    let own = own.cloned().unwrap_or_default();
+    let (field, is_overridden) = match why {
+        Misplacement::Size(_) => ("storage", own.storage.size.is_some()),
+        Misplacement::Class(_) => ("storage", own.storage.storage_class_name.is_some()),
+        Misplacement::Nodes | Misplacement::Unsure(_) => {
+            ("placement", own.placement.node_selector.is_some())
+        }
+    };
+    if is_overridden {
+        format!("spec.components[{name}].{field}")
+    } else {
+        format!("spec.{field}")
+    }
+}
+
 fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<String>) -> Step {
     let (manifest, members) = (&group.desired.manifest, group.component.members);
     let leads = group.is_leader(&member.name);
@@ -377,15 +396,17 @@ fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
         else {
             continue;
         };
-        let members = if several {
-            format!("members of {}", to.declared.name)
-        } else {
-            "members".to_owned()
+        let of_component = |what: &str| {
+            if several {
+                format!("{what} of {}", to.declared.name)
+            } else {
+                what.to_owned()
+            }
         };
         let mut found =
             revision::differences(&revision::of(before, from), &revision::of(desired, to));
         found.extend(differ(
-            &members,
+            &of_component("members"),
             from.members.to_string(),
             to.members.to_string(),
         ));
@@ -393,6 +414,11 @@ fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
             "volumes",
             format_bytes(from.storage_bytes),
             format_bytes(to.storage_bytes),
+        ));
+        found.extend(differ(
+            &of_component("StorageClass"),
+            text(from.storage_class.as_ref()),
+            text(to.storage_class.as_ref()),
         ));
         for key in from
             .config
@@ -405,9 +431,7 @@ fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
         }
         found.into_iter().for_each(&mut note);
     }
-    let class = |it: &Desired| text(it.storage_class.as_ref());
     let others = [
-        differ("StorageClass", class(before), class(desired)),
         differ("durability", level(before), level(desired)),
         differ("TLS", tls(before), tls(desired)),
         differ("rotation", rotation(before), rotation(desired)),

@@ -270,6 +270,9 @@ pub enum Question {
         body: String,
         /// Whether the pod would be resized in place or replaced.
         update: PodUpdate,
+        /// Whether the pod's node selector comes from the installation's defaults instead of the
+        /// spec.
+        uses_default_nodes: bool,
     },
     /// Whether a claim that is missing from the watch cache exists on the API server.
     Claim {

@@ -63,14 +63,10 @@ pub struct Desired {
     pub rotation: Schedule,
     /// External access, if it is requested and the installation allows it.
     pub exposure: Option<DesiredExposure>,
-    /// Scheduling constraints for members.
-    pub placement: Placement,
     /// Labels and annotations for member pods.
     pub pod_metadata: Metadata,
     /// Labels and annotations for all objects of the Database.
     pub inherited_metadata: InheritedMetadata,
-    /// Name of the StorageClass for the members' volumes.
-    pub storage_class: Option<String>,
     /// Automatic volume expansion.
     pub growth: Option<Growth>,
     /// Preconditions for applying spec changes.
@@ -114,6 +110,11 @@ pub struct DesiredComponent {
     pub storage_bytes: u64,
     /// Whether `storage_bytes` is smaller than in the last accepted spec.
     pub shrinks_volumes: bool,
+    /// Name of the StorageClass for the members' volumes. `None` for the default class, and for a
+    /// component without volumes.
+    pub storage_class: Option<String>,
+    /// Scheduling constraints for the members.
+    pub placement: Placement,
     /// Engine settings.
     pub config: BTreeMap<String, String>,
 }

@@ -39,7 +39,7 @@ pub(crate) fn use_default_nodes(
     let snapshot = group.snapshot;
     let selector = &snapshot.operator.platform.pod_defaults.node_selector;
     // With a selector in the spec, `answers.reaches` refers to that one.
-    let has_own = !group.desired.placement.node_selector.is_empty()
+    let has_own = !group.component.placement.node_selector.is_empty()
         || !revision.placement.node_selector.is_empty();
     if selector.is_empty() || has_own {
         return Some(false);

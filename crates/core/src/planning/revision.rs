@@ -72,7 +72,7 @@ pub(crate) fn of(desired: &Desired, component: &DesiredComponent) -> Revision {
         } else {
             String::new()
         },
-        placement: desired.placement.clone(),
+        placement: component.placement.clone(),
         pod_metadata: desired.pod_metadata.clone(),
     }
 }

@@ -242,3 +242,77 @@ fn members_of_different_components_do_not_restart_concurrently() {
         .count();
     assert_eq!(restarts, 8);
 }
+
+/// Three `keeper` members with `overrides`, and three `data` members in the pool `general`.
+fn with_pools(overrides: Value) -> Value {
+    let mut keeper = overrides;
+    (keeper["name"], keeper["members"]) = (json!("keeper"), json!(3));
+    json!({
+        "members": 3,
+        "storage": {"storageClassName": "large"},
+        "placement": {
+            "nodeSelector": {"pool": "general"},
+            "tolerations": [{"key": "general", "operator": "Exists"}],
+            "spread": "Zones",
+        },
+        "components": [keeper],
+    })
+}
+
+#[test]
+fn a_component_overrides_only_the_placement_fields_that_it_sets() {
+    let placement = json!({"nodeSelector": {"disk": "fast"}, "tolerations": []});
+    let overrides = json!({"storage": {"storageClassName": "fast"}, "placement": placement});
+    let world = World::ready(Shape::Parts, with_pools(overrides));
+    for (member, class, selector, tolerates) in [
+        ("orders-keeper-0", "fast", json!({"disk": "fast"}), false),
+        ("orders-0", "large", json!({"pool": "general"}), true),
+    ] {
+        let pod = &json!(world.objects.pod(member))["spec"];
+        assert_eq!(pod["nodeSelector"], selector);
+        assert_eq!(
+            pod["tolerations"].to_string().contains("general"),
+            tolerates
+        );
+        let spread = &pod["topologySpreadConstraints"][0];
+        assert_eq!(spread["whenUnsatisfiable"], "DoNotSchedule");
+        let claim = json!(world.objects.claim(member));
+        assert_eq!(claim["spec"]["storageClassName"], class);
+    }
+}
+
+#[test]
+fn a_new_storage_class_moves_only_the_components_that_use_it() {
+    let class = |name: &str| json!({"storage": {"storageClassName": name}});
+    let mut world = World::ready(Shape::Parts, with_pools(class("large")));
+    world.edit(class("fast"));
+    assert_eq!(
+        world.preview().changes,
+        ["StorageClass of data large → fast"]
+    );
+    assert_eq!(world.settle().activities, []);
+    let keepers = ["orders-keeper-0", "orders-keeper-1", "orders-keeper-2"];
+    let data = ["orders-3", "orders-4", "orders-5"];
+    assert_eq!(names(&world), [keepers, data].concat());
+    assert_eq!(world.stopped, [""; 0]);
+
+    world.edit(json!({"components": with_pools(class("fast"))["components"]}));
+    let refusal = world.refusals().concat();
+    let expected = "spec.components[keeper].storage: StorageClass fast refused";
+    assert!(refusal.contains(expected), "{refusal}");
+}
+
+#[test]
+fn an_overridden_field_of_the_spec_does_not_affect_the_component() {
+    let overrides = json!({"placement": {"nodeSelector": {"pool": "voters"}}});
+    let mut world = World::ready(Shape::Parts, with_pools(overrides));
+    let before = names(&world);
+    world
+        .unreachable
+        .extend(world.volume_name("orders-keeper-0"));
+    world.edit(json!({"placement": {"nodeSelector": {"pool": "other"}}}));
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(names(&world), before);
+    world.stopped.sort();
+    assert_eq!(world.stopped, ["orders-0", "orders-1", "orders-2"]);
+}

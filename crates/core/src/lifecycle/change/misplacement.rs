@@ -19,7 +19,7 @@ pub(crate) enum Misplacement {
     Size(u64),
     /// The volumes must use this StorageClass.
     Class(String),
-    /// No node that matches the Database's node selector can mount the member's volumes.
+    /// No node that matches the component's node selector can mount the member's volumes.
     Nodes,
     /// The node selector changed, and it is unknown whether a matching node can access the volumes.
     Unsure(Vec<Question>),
@@ -62,7 +62,7 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
         return Some(Misplacement::Size(size));
     }
     let specs = claims.iter().filter_map(|claim| claim.spec.as_ref());
-    if let Some(class) = &group.desired.storage_class
+    if let Some(class) = &group.component.storage_class
         && specs
             .clone()
             .any(|spec| spec.storage_class_name.as_ref() != Some(class))
@@ -75,7 +75,7 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
 /// Returns why a member must move to new volumes to satisfy the node selector. Unlike
 /// [`misplacement`], ignores volume size and storage class.
 pub(super) fn node_misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<Misplacement> {
-    let desired = &group.desired.placement.node_selector;
+    let desired = &group.component.placement.node_selector;
     let pod = group.snapshot.objects.pod(&member.name).map(pods::revision);
     let mut current_revisions = group
         .revisions

@@ -360,6 +360,7 @@ pub(super) fn check_pod_admission(
                     member: name.clone(),
                     body: pod.body.to_string(),
                     update,
+                    uses_default_nodes: group.component.placement.node_selector.is_empty(),
                 }]))
             })
         }

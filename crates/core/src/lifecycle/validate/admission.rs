@@ -77,17 +77,9 @@ pub(super) fn judge(
         return Ok(preview);
     };
     let moves = |step: &&Step| matches!(step.action, Action::Move | Action::MoveOrRestart);
-    if let Some((step, why)) = preview
-        .steps
-        .iter()
-        .find(moves)
-        .zip(preview.impossible.as_ref())
-    {
-        let what = step.why.first().cloned().unwrap_or_default();
-        return Err(refuse(
-            Reason::MoveRefused,
-            format!("spec.storage: {what} refused: {why}. Revert the change"),
-        ));
+    if let Some(problem) = &preview.impossible {
+        let message = format!("{problem}. Revert the change");
+        return Err(refuse(Reason::MoveRefused, message));
     }
     let begins = release_line(&before.manifest.version) != release_line(&desired.manifest.version)
         && version::upgrade(snapshot).is_none();

@@ -1,7 +1,9 @@
-//! Validates `spec.placement`, `spec.podMetadata` and `spec.inheritedMetadata`.
+//! Validates the placement of all components, `spec.podMetadata` and `spec.inheritedMetadata`.
+
+use std::iter;
 
 use backlot_api::Reason;
-use k8s_openapi::api::core::v1::Toleration;
+use backlot_api::database::Placement;
 
 use super::draft::Draft;
 use crate::model::platform::{Allow, is_managed_key};
@@ -33,31 +35,47 @@ fn is_label_name(text: &str) -> bool {
         && prefix.chars().all(is_domain)
 }
 
-/// Checks the syntax of node selectors and tolerations. Otherwise the API server would reject the
-/// new pods after the old pods were deleted.
-pub(super) fn has_valid_label_syntax(draft: &Draft<'_>) -> Vec<Refusal> {
-    let placement = &draft.spec.placement;
-    let selectors = placement.node_selector.iter();
-    let selectors = selectors.map(|(name, value)| ("nodeSelector".to_owned(), &**name, &**value));
-    let tolerations = placement.tolerations.iter().enumerate();
-    let tolerations = tolerations.filter_map(|(index, toleration)| {
-        let value = toleration.value.as_deref().unwrap_or_default();
-        let key = toleration.key.as_deref().filter(|key| !key.is_empty())?;
-        Some((format!("tolerations[{index}]"), key, value))
+/// Returns the path and the content of `spec.placement` and of each component's placement.
+/// Inherited fields are omitted, so that an error names the field that contains the value.
+fn placements<'a>(draft: &Draft<'a>) -> impl Iterator<Item = (String, Placement)> + 'a {
+    let overrides = draft.spec.components.iter().map(|component| {
+        let path = format!("spec.components[{}].placement", component.name);
+        (path, component.placement.applied_to(Placement::default()))
     });
-    let bad = selectors
-        .chain(tolerations)
-        .filter(|(_, name, value)| !is_label_name(name) || !is_label(value));
-    let refusal = |(field, name, value): (String, &str, &str)| {
-        refuse(
-            Reason::InvalidPlacement,
-            format!(
-                "spec.placement.{field}: `{name}: {value}` refused: not a valid label or taint. \
-                 Use only letters, digits, '-', '_' and '.'"
-            ),
-        )
-    };
-    bad.map(refusal).collect()
+    iter::once(("spec.placement".to_owned(), draft.spec.placement.clone())).chain(overrides)
+}
+
+/// Checks the syntax of node selectors, tolerations and the zone label. Otherwise the API server
+/// would reject the new pods after the old pods were deleted.
+pub(super) fn has_valid_label_syntax(draft: &Draft<'_>) -> Vec<Refusal> {
+    let mut problems = vec![];
+    for (path, placement) in placements(draft) {
+        let mut check = |field: &str, name: &str, value: &str| {
+            if !is_label_name(name) || !is_label(value) {
+                problems.push(format!(
+                    "{path}.{field}: `{name}: {value}` refused: not a valid label or taint. \
+                     Use only letters, digits, '-', '_' and '.'"
+                ));
+            }
+        };
+        for (name, value) in &placement.node_selector {
+            check("nodeSelector", name, value);
+        }
+        for (index, toleration) in placement.tolerations.iter().enumerate() {
+            if let Some(key) = toleration.key.as_deref().filter(|key| !key.is_empty()) {
+                let value = toleration.value.as_deref().unwrap_or_default();
+                check(&format!("tolerations[{index}]"), key, value);
+            }
+        }
+        if let Some(label) = placement.zone_label.filter(|it| !is_label_name(it)) {
+            problems.push(format!(
+                "{path}.zoneLabel: `{label}` refused: not a valid label key. Use a node label \
+                 such as topology.kubernetes.io/zone"
+            ));
+        }
+    }
+    let refusal = |problem| refuse(Reason::InvalidPlacement, problem);
+    problems.into_iter().map(refusal).collect()
 }
 
 /// Refuses tolerations for control-plane nodes unless the installation allows them. Permission to
@@ -66,24 +84,42 @@ pub(super) fn is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     if draft.snapshot.operator.control_plane {
         return vec![];
     }
-    let tolerations = draft.spec.placement.tolerations.iter().enumerate();
-    let refusal = |(index, toleration): (usize, &Toleration)| {
-        let key = toleration.key.as_deref().unwrap_or_default();
-        let what = if key.is_empty() {
-            "a toleration for every taint"
-        } else {
-            CONTROL_PLANE.into_iter().find(|taint| *taint == key)?
-        };
-        Some(refuse(
-            Reason::InvalidPlacement,
-            format!(
-                "spec.placement.tolerations[{index}]: {what} refused: members would run on control-plane \
-                 nodes. Tolerate only the taints of the nodes that are meant for databases, or ask an administrator \
-                 to set the chart value controlPlaneNodes"
-            ),
-        ))
+    let mut refusals = vec![];
+    for (path, placement) in placements(draft) {
+        for (index, toleration) in placement.tolerations.iter().enumerate() {
+            let what = match toleration.key.as_deref().unwrap_or_default() {
+                "" => "a toleration for every taint",
+                key if CONTROL_PLANE.contains(&key) => key,
+                _ => continue,
+            };
+            refusals.push(refuse(
+                Reason::InvalidPlacement,
+                format!(
+                    "{path}.tolerations[{index}]: {what} refused: members would run on \
+                     control-plane nodes. Tolerate only the taints of the nodes that are meant for \
+                     databases, or ask an administrator to set the chart value controlPlaneNodes"
+                ),
+            ));
+        }
+    }
+    refusals
+}
+
+/// Refuses the priority classes of Kubernetes system pods unless the installation allows them.
+pub(super) fn priority_class_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
+    let allow = &draft.snapshot.operator.platform.allow;
+    let refusal = |(path, placement): (String, Placement)| {
+        let name = placement.priority_class_name?;
+        (name.starts_with("system-") && !allow.has_priority_class(&name)).then(|| {
+            let message = format!(
+                "{path}.priorityClassName: `{name}` refused: this PriorityClass is reserved for \
+                 Kubernetes system pods. Use another PriorityClass, or ask an administrator to \
+                 add it to the chart value allow.priorityClasses"
+            );
+            refuse(Reason::InvalidPlacement, message)
+        })
     };
-    tolerations.filter_map(refusal).collect()
+    placements(draft).filter_map(refusal).collect()
 }
 
 /// Domains of labels and annotations that can give a pod networks, privileges or a sidecar, or let
@@ -171,10 +207,9 @@ pub(super) fn inherited_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     refusals
 }
 
-/// Refuses pod metadata and priority classes that would escalate privileges. Permission to create a
-/// Database must not amount to permission to create arbitrary pods.
-pub(super) fn grants_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
-    let placement = &draft.spec.placement;
+/// Refuses pod metadata that would escalate privileges. Permission to create a Database must not
+/// amount to permission to create arbitrary pods.
+pub(super) fn pod_metadata_is_allowed(draft: &Draft<'_>) -> Vec<Refusal> {
     let refusal = |field: &str, what: &str, why: &str| {
         refuse(
             Reason::InvalidPlacement,
@@ -191,26 +226,5 @@ pub(super) fn grants_no_privileges(draft: &Draft<'_>) -> Vec<Refusal> {
         let problem = key_problem(key, is_reserved(key), allow);
         refusals.extend(problem.map(|why| refusal("podMetadata.annotations", key, why)));
     }
-    let zone = placement.zone_label.iter().filter(|it| !is_label_name(it));
-    refusals.extend(zone.map(|it| {
-        refusal(
-            "placement.zoneLabel",
-            it,
-            "not a valid label key. Use a node label such as topology.kubernetes.io/zone",
-        )
-    }));
-    let priority = placement
-        .priority_class_name
-        .iter()
-        .filter(|it| it.starts_with("system-") && !allow.has_priority_class(it));
-    refusals.extend(priority.map(|it| {
-        refusal(
-            "placement.priorityClassName",
-            it,
-            "this PriorityClass is reserved for Kubernetes system pods. Use another \
-             PriorityClass, or ask an administrator to add it to the chart value \
-             allow.priorityClasses",
-        )
-    }));
     refusals
 }

@@ -167,6 +167,8 @@ fn config(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> BTreeMap<String, Stri
 
 /// Builds the desired state of a component.
 pub(super) fn component(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> DesiredComponent {
+    let name = &part.component.name;
+    let storage_class = draft.spec.storage_class_of(name);
     DesiredComponent {
         declared: part.component.clone(),
         members: part.members.value,
@@ -179,6 +181,8 @@ pub(super) fn component(draft: &Draft<'_>, part: &ComponentDraft<'_>) -> Desired
         cpu_request_millis: sizes::distinct_cpu_request(part).unwrap_or(0),
         storage_bytes: part.storage.value.parsed.unwrap_or(0),
         shrinks_volumes: sizes::is_lowered(draft, part),
+        storage_class: storage_class.filter(|_| !part.component.stateless).cloned(),
+        placement: draft.spec.placement_of(name),
         config: config(draft, part),
     }
 }

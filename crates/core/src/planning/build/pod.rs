@@ -408,7 +408,8 @@ pub fn inspection_pod(
 /// Builds a pod in which a user runs the database's command-line client, as declared in the image
 /// manifest's `binding.shell` (SPEC §3). The pod terminates after 8 hours.
 pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Platform) -> Value {
-    let (name, placement) = (database.name_any(), &database.spec.placement);
+    let name = database.name_any();
+    let placement = database.spec.placement_of(image.manifest.bound_component());
     let resources = json!({"limits": {"cpu": "1", "memory": "512Mi"}, "requests": {"cpu": "50m", "memory": "128Mi"}});
     let body = json!({
         "metadata": {
@@ -441,8 +442,8 @@ pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Plat
         pull_secrets: &PullSecretRef::names(&image.image_pull_secrets),
         // The shell runs the members' image, so it needs the same kind of node.
         placement: &Placement {
-            node_selector: placement.node_selector.clone(),
-            tolerations: placement.tolerations.clone(),
+            node_selector: placement.node_selector,
+            tolerations: placement.tolerations,
             ..Placement::default()
         },
         pod_metadata: &Metadata::default(),

@@ -27,7 +27,7 @@ pub fn claim(
             "resources": {"requests": {"storage": component.storage_bytes.to_string()}},
         },
     });
-    if let Some(class) = &desired.storage_class {
+    if let Some(class) = &component.storage_class {
         body["spec"]["storageClassName"] = json!(class);
     }
     Object::new(Kind::Claim, name, body)

@@ -47,7 +47,8 @@ pub(crate) async fn blocker(
     {
         return Ok(Some(format!(
             "cannot confirm that the scheduler is running: no existing pod was scheduled by \
-             {scheduler}. Correct spec.placement.schedulerName, or run a pod with that scheduler \
+             {scheduler}. Correct spec.placement.schedulerName or the component's override, \
+             or run a pod with that scheduler \
              in namespace {namespace} first"
         )));
     }
@@ -200,7 +201,8 @@ fn excluding_label_or_taint(node: &Node, pod: &PodSpec) -> Option<String> {
     if let Some((key, value)) = selector.find(|(key, value)| node.labels().get(*key) != Some(value))
     {
         return Some(format!(
-            "which lacks the label {key}={value}. Label the node, or change spec.placement.nodeSelector"
+            "which lacks the label {key}={value}. Label the node, or change \
+             spec.placement.nodeSelector or the component's override"
         ));
     }
     let taint = node.spec.as_ref()?.taints.iter().flatten().find(|taint| {
@@ -211,7 +213,7 @@ fn excluding_label_or_taint(node: &Node, pod: &PodSpec) -> Option<String> {
         CORDON_TAINT => "which is cordoned. Uncordon the node".to_owned(),
         key => format!(
             "and the member's replacement pod does not tolerate the taint {key}. Remove the taint, or add \
-             it to spec.placement.tolerations"
+             it to spec.placement.tolerations or the component's override"
         ),
     })
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use backlot_api::FIELD_MANAGER;
 use backlot_api::Reason;
-use backlot_api::database::Placement;
 use backlot_core::database::reconcile;
 use backlot_core::lifecycle::validate::Validation;
 use backlot_core::model::snapshot::{Observed, PodUpdate, Question, Snapshot};
@@ -131,9 +130,10 @@ pub(crate) async fn run_query<A: Agents>(
             member,
             body,
             update,
+            uses_default_nodes,
         } => {
-            let placement = &snapshot.database.spec.placement;
-            let check = check_next_pod(&operator.client, &key.namespace, body, *update, placement);
+            let (client, namespace) = (&operator.client, &key.namespace);
+            let check = check_next_pod(client, namespace, body, *update, *uses_default_nodes);
             // Boxed so that this large future does not increase the size of every reconcile's
             // future.
             let answer = Box::pin(check).await;
@@ -185,7 +185,7 @@ async fn check_next_pod(
     namespace: &str,
     body: &str,
     update: PodUpdate,
-    placement: &Placement,
+    uses_default_nodes: bool,
 ) -> Observed<()> {
     let admitted = dry_run(client, namespace, body).await;
     let (Observed::Known(()), Ok(mut pod)) = (&admitted, serde_json::from_str(body)) else {
@@ -193,7 +193,7 @@ async fn check_next_pod(
     };
     let blocker = async {
         // Unlike the selector of the spec, the default selector yields to existing volumes.
-        if placement.node_selector.is_empty() {
+        if uses_default_nodes {
             for claim in next_pod::claims(&pod) {
                 keep_pod_with_claim(client, &mut pod, &claim).await?;
             }
@@ -456,16 +456,7 @@ mod tests {
         let client = server.client();
         let query = |pod: &Value| {
             let (client, body) = (client.clone(), pod.to_string());
-            async move {
-                check_next_pod(
-                    &client,
-                    "shop",
-                    &body,
-                    PodUpdate::Replace,
-                    &Placement::default(),
-                )
-                .await
-            }
+            async move { check_next_pod(&client, "shop", &body, PodUpdate::Replace, true).await }
         };
         assert_eq!(query(&good).await, Observed::Known(()));
         server.insert_unchecked::<Pod>(good.clone());
