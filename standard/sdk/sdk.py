@@ -153,8 +153,9 @@ def report(cluster, reason=None, message="", process="up", ready=None, **fields)
     done(output={**output, "reasons": [reason] if reason else [], **fields})
 
 
-def pending(note, fraction=0.5, handle=None):
-    answer(10, progress={"fraction": fraction, "note": note}, handle=handle)
+def pending(note, fraction=0.5, handle=None, remaining_bytes=None):
+    progress = {"fraction": fraction, "note": note, "remainingBytes": remaining_bytes}
+    answer(10, progress=progress, handle=handle)
 
 
 def later(message, seconds=3, need="settle"):
