@@ -133,6 +133,8 @@ pub enum Stream {
     In,
     /// The verb writes data to standard output.
     Out,
+    /// Standard input and standard output are the same socket.
+    Both,
 }
 
 impl Stream {
@@ -141,6 +143,7 @@ impl Stream {
         match self {
             Self::In => "in",
             Self::Out => "out",
+            Self::Both => "both",
         }
     }
 }
@@ -251,7 +254,7 @@ fn verb_arguments(
         file_bytes: parse_value("FILE_BYTES", &next("FILE_BYTES")?)?,
         lock: lock(next("LOCK")?),
         stream: next("STREAM").ok().and_then(|word| {
-            let mut directions = [Stream::In, Stream::Out].into_iter();
+            let mut directions = [Stream::In, Stream::Out, Stream::Both].into_iter();
             directions.find(|direction| word == direction.word())
         }),
     })

@@ -124,6 +124,7 @@ fn run_call(call: &VerbArguments) -> std::io::Result<CallEnd> {
         None => (Stdio::null(), writer.try_clone()?.into()),
         Some(Stream::In) => (data()?, writer.try_clone()?.into()),
         Some(Stream::Out) => (Stdio::null(), data()?),
+        Some(Stream::Both) => (data()?, data()?),
     };
     let child = Command::new(&call.program)
         .current_dir("/")

@@ -88,7 +88,7 @@ pub struct DatabaseSpec {
     /// Number of members (replicas) of every component that the engine requires. The
     /// database image defines the default and the allowed values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 99))]
+    #[schemars(range(min = 1, max = 999))]
     pub members: Option<u32>,
     /// CPU and memory of each member. A change causes a rolling restart, unless it is an increase
     /// that the engine can apply in place.
@@ -329,7 +329,7 @@ pub struct ComponentOverride {
     pub name: String,
     /// Number of members (replicas) of the component. Only optional components accept 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(range(max = 99))]
+    #[schemars(range(max = 999))]
     pub members: Option<u32>,
     /// CPU and memory of each member. Replaces `spec.resources` entirely for this component.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -118,13 +118,18 @@ impl Mover<'_> {
     ///
     /// Fails if the job has no cluster, keys or members.
     pub fn member(&self) -> Result<Arc<dyn Member>> {
-        let cluster = self
-            .task
-            .clusters()
-            .first()
-            .context("the backup or restore job does not specify a database cluster")?;
-        let first = self.connect(cluster)?.members.into_iter().next();
+        let first = self.access()?.members.into_iter().next();
         first.context("the backup or restore job lists no database members")
+    }
+
+    /// Returns the job's clients for the members and the store.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the job has no cluster or keys.
+    pub fn access(&self) -> Result<ClusterAccess> {
+        let cluster = self.task.clusters().first();
+        self.connect(cluster.context("the backup or restore job does not specify a cluster")?)
     }
 
     /// Runs the job and completes the pod with its outcome.
@@ -141,7 +146,7 @@ impl Mover<'_> {
                 bail!("the conformance kit does not support this kind of backup store job")
             }
         };
-        if let Outcome::Failed(why) | Outcome::Damaged(why) = &outcome {
+        if let Outcome::Failed(why) | Outcome::Refused(why) | Outcome::Damaged(why) = &outcome {
             bail!("{why}. {}", self.kit.diagnostics());
         }
         let ended = json!({"exitCode": 0, "message": serde_json::to_string(&outcome)?});

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use anyhow::{Context as _, Result, bail};
 use backlot_mover::ClusterAccess;
 use backlot_mover::member::Stream;
-use backlot_mover::repository::Repository;
+use backlot_mover::repository::{Content, Repository, STREAM_FILE};
 use backlot_mover::store::Store;
 use serde_json::{Value, json};
 
@@ -41,13 +41,14 @@ fn main() -> Result<()> {
             .snapshots()?
             .pop()
             .context("there is no backup")?;
-        return repository.reader()?.read(&newest, None, &mut io::stdout());
+        let reader = repository.reader()?;
+        return (reader.contents(&newest)?).read(STREAM_FILE, None, &mut io::stdout());
     }
-    let draft = repository.draft(vec![Box::new(|| Ok(Box::new(Input)))], &Value::Null)?;
+    let stream = Content::Stream(Box::new(|| Ok(Box::new(Input))));
+    let draft = repository.draft([(STREAM_FILE.into(), stream)].into(), &Value::Null, None)?;
     let now = jiff::Timestamp::now();
     let record = json!({
         "id": "", "name": "bench", "isScheduled": false, "clusterUid": "", "engine": "", "version": "", "method": "",
-        "sha256": draft.parts[0].sha256,
         "taken": {
             "member": "", "startTime": now, "completionTime": now, "consistency": "Exact",
             "bytes": draft.bytes, "storedBytes": draft.stored_bytes,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use backlot_api::backup::BackupResult;
 use backlot_api::job::{BackupRequest, Outcome};
-use backlot_standard::backup::{BackupOutput, is_segment_name};
+use backlot_standard::backup::{BackupOutput, Scope, is_segment_name};
 use backlot_standard::segment_names::SegmentNames;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::expiry::{free_space, maintain};
 use crate::log::Log;
 use crate::member::Member;
-use crate::repository::{Depth, Draft, Record, Repository, Snapshot};
+use crate::repository::{Content, Depth, Draft, Record, Repository, STREAM_FILE, Snapshot};
 use crate::store::{QuotaExhausted, WriteFailed};
 use crate::{ClusterAccess, format_error};
 
@@ -41,13 +41,11 @@ pub(crate) fn stream(
     request: &BackupRequest,
 ) -> Result<Uploaded> {
     let (params, source) = (json!({"method": request.method.name}), Arc::clone(member));
-    let draft = repository.draft(
-        vec![Box::new(move || source.backup(&params))],
-        &request.about,
-    )?;
+    let stream = Content::Stream(Box::new(move || source.backup(&params)));
+    let draft = repository.draft([(STREAM_FILE.into(), stream)].into(), &request.about, None)?;
     Ok(Uploaded {
         member: member.name().to_owned(),
-        output: draft.parts[0].output.clone(),
+        output: draft.parts[STREAM_FILE].output.clone(),
         draft,
     })
 }
@@ -132,7 +130,11 @@ fn write(
     } = upload(repository)?;
     // Round up, because this backup cannot restore a time before its completion.
     let finished = Timestamp::from_second(now().as_second() + 1)?;
-    ensure!(draft.bytes > 0, "member {member} returned an empty backup");
+    let is_set = request.method.scope == Scope::Files;
+    ensure!(
+        is_set || draft.bytes > 0,
+        "member {member} returned an empty backup"
+    );
     let output: BackupOutput = serde_json::from_value(output)?;
     let is_valid_name = output.log_from.as_deref().is_none_or(is_segment_name);
     ensure!(
@@ -155,11 +157,7 @@ fn write(
         engine: request.engine.clone(),
         version: request.version.clone(),
         method: request.method.name.clone(),
-        sha256: draft.parts[0].sha256.clone(),
-        shares: draft.parts[1..]
-            .iter()
-            .map(|it| it.sha256.clone())
-            .collect(),
+        is_set,
         namespace_uid: request.namespace_uid.clone(),
         is_restored: request.is_restored || has_resumed(&repository.snapshots()?, &access.uid),
         segment_names: request.segment_names.clone().map(|names| SegmentNames {

@@ -1,73 +1,62 @@
 //! Presents members' streams to `rustic_core` as files. That library skips unreadable files, so
 //! this module records how each stream ended.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, Result};
-use ring::digest;
+use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ReadSource, ReadSourceEntry, RusticResult};
 use serde_json::Value;
 
 use crate::member::{Opener, Stream};
 
-/// Error context with the index of the stream that caused a backup upload to fail.
-#[derive(Debug, thiserror::Error)]
-#[error("the backup is incomplete")]
-pub(crate) struct StreamFailed(pub usize);
+/// The source of one file of a backup.
+pub enum Content {
+    /// A stream from a member.
+    Stream(Opener),
+    /// The file with the same name in an earlier backup.
+    Reused(Box<Node>),
+}
 
-/// A backup data stream that was read completely from a member, and whose `backup` verb succeeded.
+/// A stream that was read completely, and whose verb succeeded.
 #[derive(Clone, Debug)]
 pub struct Part {
     /// The verb's output.
     pub output: Value,
     /// Length of the stream in bytes.
     pub bytes: u64,
-    /// SHA-256 of the stream, in hexadecimal.
-    pub sha256: String,
 }
 
-/// The results of the streams of one backup upload. After one stream fails, the others are no
-/// longer read.
+/// The results of the streams of one upload, by file name. After one stream fails, the others are
+/// no longer read.
 #[derive(Clone)]
-pub(crate) struct StreamResults(Arc<Mutex<Result<Vec<Option<Part>>>>>);
+pub(crate) struct StreamResults(Arc<Mutex<Result<BTreeMap<String, Option<Part>>>>>);
 
 impl StreamResults {
-    /// Returns a reader for each stream, and the handle that collects their results.
-    pub(crate) fn of(streams: Vec<Opener>) -> (Vec<Box<dyn Read + Send>>, Self) {
-        let ends = Self(Arc::new(Mutex::new(Ok(vec![None; streams.len()]))));
-        let tap = |(number, open)| {
-            Box::new(TrackedStream {
-                number,
-                open: Some(open),
-                stream: None,
-                sum: Checksum::default(),
-                ends: ends.clone(),
-            }) as Box<dyn Read + Send>
-        };
-        (streams.into_iter().enumerate().map(tap).collect(), ends)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Result<Vec<Option<Part>>>> {
+    fn lock(&self) -> MutexGuard<'_, Result<BTreeMap<String, Option<Part>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the result of every stream, or the first failure.
-    pub(crate) fn parts(self) -> Result<Vec<Part>> {
-        let parts = std::mem::replace(&mut *self.lock(), Ok(vec![]))?;
-        let parts: Option<_> = parts.into_iter().collect();
+    pub(crate) fn parts(self) -> Result<BTreeMap<String, Part>> {
+        let parts = std::mem::replace(&mut *self.lock(), Ok(BTreeMap::new()))?;
+        let parts: Option<_> = (parts.into_iter())
+            .map(|(name, part)| Some((name, part?)))
+            .collect();
         parts.context("the backup is incomplete: the member's data stream was not read to its end")
     }
 }
 
 struct TrackedStream {
-    number: usize,
+    name: String,
     open: Option<Opener>,
     stream: Option<Box<dyn Stream>>,
-    sum: Checksum,
-    ends: StreamResults,
+    bytes: u64,
+    results: StreamResults,
 }
 
 impl TrackedStream {
@@ -80,17 +69,16 @@ impl TrackedStream {
         let mut filled = 0;
         while let Some(stream) = self.stream.as_mut().filter(|_| filled < into.len()) {
             let length = stream.read(&mut into[filled..])?;
-            self.sum.add(&into[filled..filled + length]);
+            self.bytes += length as u64;
             filled += length;
             if length == 0 {
                 let part = Part {
                     output: stream.output()?,
-                    bytes: self.sum.bytes,
-                    sha256: self.sum.hex(),
+                    bytes: self.bytes,
                 };
                 self.stream = None;
-                if let Ok(parts) = &mut *self.ends.lock() {
-                    parts[self.number] = Some(part);
+                if let Ok(parts) = &mut *self.results.lock() {
+                    parts.insert(self.name.clone(), Some(part));
                 }
             }
         }
@@ -100,80 +88,91 @@ impl TrackedStream {
 
 impl Read for TrackedStream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.ends.lock().is_err() {
+        if self.results.lock().is_err() {
             return Ok(0);
         }
         self.fill(into).or_else(|error| {
-            let mut ends = self.ends.lock();
-            if ends.is_ok() {
-                *ends = Err(error.context(StreamFailed(self.number)));
+            let mut results = self.results.lock();
+            if results.is_ok() {
+                *results = Err(error.context("the backup is incomplete"));
             }
             Ok(0)
         })
     }
 }
 
-/// Named files to back up, sorted by name.
-pub(crate) struct Files(pub Mutex<Vec<(String, Box<dyn Read + Send>)>>);
+type Entry = ReadSourceEntry<Box<dyn Read + Send>>;
+
+/// The files to back up, sorted by name.
+pub(crate) struct Files(Mutex<Vec<Entry>>);
+
+impl Files {
+    /// Returns the source for `rustic_core`, and the handle that collects the streams' results.
+    pub(crate) fn new(contents: BTreeMap<String, Content>) -> (Self, StreamResults) {
+        let streams = (contents.iter()).filter(|it| matches!(it.1, Content::Stream(_)));
+        let expected = streams.map(|(name, _)| (name.clone(), None)).collect();
+        let results = StreamResults(Arc::new(Mutex::new(Ok(expected))));
+        // The library reuses a file of the parent snapshot if its modification time is equal.
+        let metadata = Metadata {
+            mode: Some(0o600),
+            mtime: Some(Timestamp::now()),
+            ..Metadata::default()
+        };
+        let entry = |(name, content): (String, Content)| {
+            let path = PathBuf::from(&name);
+            let (node, open) = match content {
+                Content::Reused(node) => (*node, None),
+                Content::Stream(open) => (
+                    Node::new_node(name.as_ref(), NodeType::File, metadata.clone()),
+                    Some(Box::new(TrackedStream {
+                        name,
+                        open: Some(open),
+                        stream: None,
+                        bytes: 0,
+                        results: results.clone(),
+                    }) as Box<dyn Read + Send>),
+                ),
+            };
+            ReadSourceEntry { path, node, open }
+        };
+        let entries = contents.into_iter().map(entry).collect();
+        (Self(Mutex::new(entries)), results)
+    }
+}
 
 impl ReadSource for Files {
     type Open = Box<dyn Read + Send>;
-    type Iter = std::vec::IntoIter<RusticResult<ReadSourceEntry<Self::Open>>>;
+    type Iter = std::vec::IntoIter<RusticResult<Entry>>;
 
     fn size(&self) -> RusticResult<Option<u64>> {
         Ok(None)
     }
 
     fn entries(&self) -> Self::Iter {
-        let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let entry = |(name, reader): (String, _)| {
-            let metadata = Metadata {
-                mode: Some(0o600),
-                ..Metadata::default()
-            };
-            Ok(ReadSourceEntry {
-                node: Node::new_node(name.as_ref(), NodeType::File, metadata),
-                path: PathBuf::from(name),
-                open: Some(reader),
-            })
-        };
-        files.drain(..).map(entry).collect::<Vec<_>>().into_iter()
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.drain(..).map(Ok).collect::<Vec<_>>().into_iter()
     }
 }
 
-pub(crate) struct Checksum {
-    digest: digest::Context,
-    bytes: u64,
-}
+/// A stream of data that the mover holds in memory.
+pub(crate) struct BufferedStream(io::Cursor<Vec<u8>>);
 
-impl Default for Checksum {
-    fn default() -> Self {
-        let digest = digest::Context::new(&digest::SHA256);
-        Self { digest, bytes: 0 }
+impl BufferedStream {
+    /// Returns a stream of `value` as JSON.
+    pub(crate) fn of_json(value: &impl serde::Serialize) -> Result<Box<dyn Stream>> {
+        let bytes = serde_json::to_vec_pretty(value)?;
+        Ok(Box::new(Self(io::Cursor::new(bytes))))
     }
 }
 
-impl Checksum {
-    fn add(&mut self, bytes: &[u8]) {
-        self.digest.update(bytes);
-        self.bytes += bytes.len() as u64;
-    }
-
-    pub(crate) fn hex(&self) -> String {
-        hex::encode(self.digest.clone().finish())
+impl Read for BufferedStream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into)
     }
 }
 
-pub(crate) struct ChecksumWriter<'a>(pub &'a mut dyn io::Write, pub Checksum);
-
-impl io::Write for ChecksumWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write_all(bytes)?;
-        self.1.add(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+impl Stream for BufferedStream {
+    fn output(&mut self) -> Result<Value> {
+        Ok(Value::Null)
     }
 }

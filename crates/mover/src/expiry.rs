@@ -1,6 +1,9 @@
 //! Deletes the backups and the log that retention no longer covers.
 //!
-//! Invariant: nothing within the store's minimum retention is deleted.
+//! Invariant: nothing within the store's minimum retention is deleted, and no backup that is being
+//! restored.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_api::job::BackupRequest;
@@ -8,7 +11,7 @@ use jiff::Timestamp;
 
 use crate::log::Log;
 use crate::repository::{Depth, Repository, Snapshot};
-use crate::{ClusterAccess, retention};
+use crate::{ClusterAccess, lease, retention};
 
 /// Repairs the repository and applies retention after a successful backup.
 pub(crate) fn maintain(
@@ -24,12 +27,9 @@ pub(crate) fn maintain(
     // The log is cut first, so that it outlives its backup by one cycle and a running restore can
     // finish.
     cut_log(access, repository)?;
-    repository.forget(&expired(
-        &own_backups(access, repository, request)?,
-        request,
-        false,
-        now,
-    ))?;
+    let own = own_backups(access, repository, request)?;
+    let leased = lease::leased_snapshots(&access.store, now)?;
+    repository.forget(&expired(&own, &leased, request, false, now))?;
     repository.prune()?;
     ensure!(
         !has_foreign_backups(access, repository, request)?,
@@ -54,8 +54,10 @@ pub(crate) fn free_space(
     )?;
     let own = own_backups(access, &repository, request)?;
     if let Some(newest) = own.last().filter(|_| request.keep.is_some()) {
-        let expired = expired(&own, request, is_over_quota, now);
+        let leased = lease::leased_snapshots(&access.store, now)?;
+        let expired = expired(&own, &leased, request, is_over_quota, now);
         let discards_log = is_over_quota
+            && leased.is_empty()
             && request.log_archive == Some(false)
             && !has_foreign_backups(access, &repository, request)?;
         if (discards_log || !expired.is_empty())
@@ -149,9 +151,11 @@ fn retention_start(request: &BackupRequest, now: Timestamp) -> i64 {
 }
 
 /// Returns the backups that neither the retention policy (`request.keep`) nor the store's minimum
-/// retention period protects. Returns none if there is no policy.
+/// retention period protects, and that are not `leased` by a restore. Returns none if there is no
+/// policy.
 fn expired<'a>(
     all: &'a [Snapshot],
+    leased: &BTreeSet<String>,
     request: &BackupRequest,
     is_over_quota: bool,
     now: Timestamp,
@@ -188,6 +192,6 @@ fn expired<'a>(
     let old = all[..deletable]
         .iter()
         .zip(stays)
-        .filter(|(_, stays)| !stays);
+        .filter(|(it, stays)| !stays && !leased.contains(&it.record.taken.snapshot));
     old.map(|(it, _)| it).collect()
 }

@@ -8,7 +8,7 @@
 //! 2. `main.rs` reads the job and calls [`back_up`], which tries the members in order of
 //!    preference.
 //! 3. [`member`] calls the `backup` verb through the member's agent and receives a data stream. For
-//!    a backup set, several members each stream a share.
+//!    a backup set, several members provide files (see [`set`]).
 //! 4. [`repository`] deduplicates and encrypts the data into the Database's restic repository.
 //!    [`store`] writes the objects to S3, GCS, Azure or a volume.
 //! 5. [`Repository::commit`] reads the data back, and only then writes the restic snapshot that
@@ -49,14 +49,15 @@ pub mod repository;
 pub mod restore;
 pub mod retention;
 pub mod search;
+pub mod set;
 pub mod store;
 
 mod continuity;
 mod drafting;
 mod expiry;
 mod fork;
+mod lease;
 mod progress;
-mod set;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -113,19 +114,19 @@ pub trait Surroundings: Sync {
 }
 
 /// Takes a backup, retrying on failure. The data comes from a single member (`Scope::Cluster`) or
-/// is combined from all available members (`Scope::Member`).
+/// from all available members (`Scope::Files`).
 pub fn back_up(
     cluster: &Cluster,
     request: &BackupRequest,
     environment: &impl Surroundings,
 ) -> Outcome {
-    let sources = set::ShareSources::default();
+    let sets = set::Uploader::default();
     retry_on_members(cluster, environment, |access, member| {
         let meter = Meter::start(&access.members, None);
         let upload = |repository: &Repository| {
             let uploaded = match request.method.scope {
                 Scope::Cluster => backup::stream(repository, member, request),
-                Scope::Member => sources.upload(repository, &access.members, request),
+                Scope::Files => sets.upload(access, repository, request, &meter),
             };
             uploaded.inspect(|_| meter.mark_complete())
         };

@@ -33,7 +33,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -66,6 +66,22 @@ pub trait Stream: Read + Send {
 /// member aborts a stream that stays unread.
 pub type Opener = Box<dyn FnOnce() -> Result<Box<dyn Stream>> + Send>;
 
+/// A running call that reads and writes at the same time. Dropping it cancels the call.
+pub struct Exchange {
+    /// The verb's standard input. The member discards what arrives after the verb has exited.
+    pub input: Box<dyn io::Write + Send>,
+    /// The verb's standard output, followed by its result.
+    pub output: Box<dyn Stream>,
+    /// Cancels the call, and makes blocked reads and writes fail.
+    pub cancel: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        (self.cancel)();
+    }
+}
+
 /// The calls that a mover makes to a member. Every call blocks.
 pub trait Member: Send + Sync {
     /// Returns the member's name.
@@ -75,6 +91,11 @@ pub trait Member: Send + Sync {
     /// # Errors
     /// Fails if the member is unreachable, times out or rejects the request.
     fn backup(&self, params: &Value) -> Result<Box<dyn Stream>>;
+    /// Starts a call of `backup` or `restore` for a backup set.
+    ///
+    /// # Errors
+    /// Fails if the member is unreachable, times out or rejects the request.
+    fn exchange(&self, verb: Verb, params: &Value) -> Result<Exchange>;
     /// Calls a verb other than `backup` and returns its output. If `input` fails, the verb never
     /// receives the end of its input.
     ///
@@ -180,6 +201,14 @@ impl Agent {
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>> {
+        Ok(self.send_cancellable(request).await?.0)
+    }
+
+    /// Sends a request. Also returns a handle that closes its connection.
+    async fn send_cancellable(
+        &self,
+        request: Request<Body>,
+    ) -> Result<(Response<Incoming>, AbortHandle)> {
         // After a failure the name is resolved again. TLS rejects another pod at the same address.
         let last_address = self.last_address.lock().await.take();
         let connect = async {
@@ -202,11 +231,11 @@ impl Agent {
         // If this future is dropped after a timeout, the set aborts the connection. Otherwise an
         // upload could wait forever for an agent that has stopped reading.
         let mut tasks = JoinSet::new();
-        tasks.spawn(connection);
+        let connection = tasks.spawn(connection);
         let response = sender.send_request(request).await?;
         tasks.detach_all();
         if response.status() == StatusCode::OK {
-            return Ok(response);
+            return Ok((response, connection));
         }
         let status = response.status();
         let body: Value = serde_json::from_slice(&read_body(response, MAX_RESPONSE_BYTES).await?)?;
@@ -216,6 +245,28 @@ impl Agent {
     fn wait<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
         let result = self.runtime.block_on(async { timeout(limit, work).await? });
         result.with_context(|| self.member.name.clone())
+    }
+
+    fn download(&self, response: Response<Incoming>, idle_timeout: Duration) -> Box<dyn Stream> {
+        Box::new(Download {
+            body: response.into_body(),
+            runtime: self.runtime.clone(),
+            idle_timeout,
+            chunk: Bytes::new(),
+            report: None,
+            transferred_bytes: Arc::clone(&self.transferred_bytes),
+        })
+    }
+
+    /// Returns a request body, and the writer that fills it.
+    fn upload(&self) -> (Upload, Body) {
+        let (chunks, mut receiver) = mpsc::channel(2);
+        let frames = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
+        let upload = Upload {
+            chunks,
+            transferred_bytes: Arc::clone(&self.transferred_bytes),
+        };
+        (upload, StreamBody::new(frames).boxed())
     }
 
     fn log_request(
@@ -288,22 +339,26 @@ impl Member for Agent {
 
     fn backup(&self, params: &Value) -> Result<Box<dyn Stream>> {
         let request = verb_request(Verb::Backup, params, full(String::new()))?;
-        Ok(Box::new(Download {
-            body: self.wait(RESPONSE_TIMEOUT, self.send(request))?.into_body(),
-            runtime: self.runtime.clone(),
-            chunk: Bytes::new(),
-            report: None,
-            transferred_bytes: Arc::clone(&self.transferred_bytes),
-        }))
+        let response = self.wait(RESPONSE_TIMEOUT, self.send(request))?;
+        Ok(self.download(response, IDLE_TIMEOUT))
+    }
+
+    fn exchange(&self, verb: Verb, params: &Value) -> Result<Exchange> {
+        let (input, body) = self.upload();
+        let sent = self.send_cancellable(verb_request(verb, params, body)?);
+        let (response, connection) = self.wait(RESPONSE_TIMEOUT, sent)?;
+        Ok(Exchange {
+            input: Box::new(input),
+            output: self.download(response, VERB_TIMEOUT),
+            cancel: Arc::new(move || connection.abort()),
+        })
     }
 
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value> {
-        let (chunks, mut receiver) = mpsc::channel(2);
-        let frames = futures::stream::poll_fn(move |context| receiver.poll_recv(context));
-        let body = match input {
-            Some(_) => StreamBody::new(frames).boxed(),
-            None => full(String::new()),
-        };
+        let (mut upload, mut body) = self.upload();
+        if input.is_none() {
+            body = full(String::new());
+        }
         let request = verb_request(verb, params, body)?;
         let limit = if verb == Verb::RotateLog {
             RESPONSE_TIMEOUT
@@ -312,10 +367,6 @@ impl Member for Agent {
         };
         std::thread::scope(|scope| {
             let sent = scope.spawn(move || {
-                let mut upload = Upload {
-                    chunks,
-                    transferred_bytes: &self.transferred_bytes,
-                };
                 let sent = input.map_or(Ok(()), |input| input(&mut upload));
                 // If the verb has stopped reading, its own report explains the failure.
                 let broken =
@@ -406,12 +457,12 @@ impl Member for Agent {
     }
 }
 
-struct Upload<'a> {
+struct Upload {
     chunks: mpsc::Sender<io::Result<Frame<Bytes>>>,
-    transferred_bytes: &'a AtomicU64,
+    transferred_bytes: Arc<AtomicU64>,
 }
 
-impl io::Write for Upload<'_> {
+impl io::Write for Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let frame = Frame::data(Bytes::copy_from_slice(bytes));
         let sent = self.chunks.blocking_send(Ok(frame));
@@ -428,6 +479,7 @@ impl io::Write for Upload<'_> {
 struct Download {
     runtime: Handle,
     body: Incoming,
+    idle_timeout: Duration,
     chunk: Bytes,
     report: Option<http::HeaderValue>,
     transferred_bytes: Arc<AtomicU64>,
@@ -438,7 +490,7 @@ impl Read for Download {
         while self.chunk.is_empty() {
             let Some(frame) = self
                 .runtime
-                .block_on(async { timeout(IDLE_TIMEOUT, self.body.frame()).await })?
+                .block_on(async { timeout(self.idle_timeout, self.body.frame()).await })?
             else {
                 return Ok(0);
             };
@@ -462,7 +514,7 @@ impl Stream for Download {
         let report = self
             .report
             .as_ref()
-            .context("the backup stream ended without a result from the image's backup command")?;
+            .context("the data stream ended without a result from the image's command")?;
         output(&BASE64.decode(report)?)
     }
 }

@@ -15,10 +15,29 @@ pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Measures how much data some members send and receive in one attempt of a backup or restore.
 pub(crate) struct Meter<'a> {
     members: &'a [Arc<dyn Member>],
-    total_bytes: Option<u64>,
+    total_bytes: OnceLock<u64>,
     start_time: Instant,
     start_bytes: u64,
     complete: OnceLock<()>,
+}
+
+/// Runs `work`, and meanwhile calls `tick` after each `interval`.
+pub(crate) fn repeat_during<T>(
+    interval: Duration,
+    tick: impl Fn() + Send,
+    work: impl FnOnce() -> T,
+) -> T {
+    let (stop_sender, stop) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while stop.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                tick();
+            }
+        });
+        // Dropping the sender stops the thread, also if `work` panics.
+        let _stop_sender = stop_sender;
+        work()
+    })
 }
 
 fn transferred_bytes(members: &[Arc<dyn Member>]) -> u64 {
@@ -30,11 +49,16 @@ impl<'a> Meter<'a> {
     pub(crate) fn start(members: &'a [Arc<dyn Member>], total_bytes: Option<u64>) -> Self {
         Self {
             members,
-            total_bytes,
+            total_bytes: total_bytes.map_or_else(OnceLock::new, OnceLock::from),
             start_time: Instant::now(),
             start_bytes: transferred_bytes(members),
             complete: OnceLock::new(),
         }
+    }
+
+    /// Sets the expected amount of data, if it was unknown at the start.
+    pub(crate) fn set_total(&self, bytes: u64) {
+        self.total_bytes.get_or_init(|| bytes);
     }
 
     /// Records that all data has been transferred.
@@ -50,18 +74,8 @@ impl<'a> Meter<'a> {
         environment: &impl Surroundings,
         work: impl FnOnce() -> T,
     ) -> T {
-        let (stop_sender, stop) = mpsc::channel::<()>();
-        let interval = environment.report_interval();
-        std::thread::scope(|scope| {
-            scope.spawn(move || {
-                while stop.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                    self.send_report(recipient, environment);
-                }
-            });
-            // Dropping the sender stops the thread, also if `work` panics.
-            let _stop_sender = stop_sender;
-            work()
-        })
+        let report = || self.send_report(recipient, environment);
+        repeat_during(environment.report_interval(), report, work)
     }
 
     fn send_report(&self, recipient: &dyn Member, environment: &impl Surroundings) {
@@ -70,7 +84,7 @@ impl<'a> Meter<'a> {
         let report = TransferReport {
             time: environment.now().as_second(),
             done_bytes,
-            total_bytes: self.total_bytes,
+            total_bytes: self.total_bytes.get().copied(),
             bytes_per_second: done_bytes / self.start_time.elapsed().as_secs().max(1),
             is_complete,
         };

@@ -4,9 +4,10 @@
 //! admitted before `end`.
 
 use std::io::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::job::Choice;
 use backlot_api::protection::{Restored, Volume};
 use backlot_standard::backup::{BackupOutput, is_segment_name};
@@ -17,11 +18,10 @@ use serde_json::{Value, json};
 use crate::log::{Log, Mark, restored_bytes};
 use crate::member::{Input, Member, VerbFailed};
 use crate::progress::Meter;
-use crate::repository::{Depth, Reader, Repository, Snapshot};
-use crate::{ClusterAccess, Surroundings, search};
+use crate::repository::{Depth, Repository, STREAM_FILE, Snapshot};
+use crate::set::Source;
+use crate::{ClusterAccess, Surroundings, lease, search};
 
-/// Maximum number of streams of a multi-member backup that are restored concurrently.
-const MAX_CONCURRENT_SHARES: usize = 4;
 /// Number of retries of the part `end` in a running cluster, and the delay before each.
 const END_RETRIES: u32 = 30;
 const END_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -53,6 +53,14 @@ pub fn find(access: &ClusterAccess, choice: &Choice, depth: Depth) -> Result<Fou
     let (repository, all) = search::permitted(access, choice)?;
     let (snapshot, end) = search::select(access, (&repository, &all), choice, depth)?;
     let (record, taken) = (&snapshot.record, &snapshot.record.taken);
+    ensure!(
+        record.is_set == choice.spread_over.is_some(),
+        search::Refused(format!(
+            "backup {} was taken with the method `{}`, which this image cannot restore; use the \
+             image that took the backup",
+            record.name, record.method
+        ))
+    );
     let log = Log::after(access, record)?;
     let time = match &end {
         Some(end) => choice.time.unwrap_or(end.timestamp()),
@@ -109,8 +117,8 @@ fn after_volume(access: &ClusterAccess, volume: &Volume, choice: &Choice) -> Res
     })
 }
 
-/// Sends a backup and its log to the new database, and returns what was restored. The data streams
-/// of a multi-member backup are distributed over all members; all other parts go to `first`.
+/// Sends a backup and its log to the new database, and returns what was restored. A backup set
+/// is offered to all members, and any other backup is sent to `first`.
 ///
 /// # Errors
 /// Fails if the data cannot be read or a call of the `restore` verb fails.
@@ -122,10 +130,21 @@ pub fn send_backup(
     environment: &impl Surroundings,
 ) -> Result<Restored> {
     let meter = Meter::start(&access.members, found.total_bytes);
-    meter.report_during(first, environment, || {
-        found.send_data(access, first)?;
-        meter.mark_complete();
-        found.send_end(first, choice, environment)
+    let send = || match &found.backup {
+        Some((repository, snapshot)) if snapshot.record.is_set => {
+            let reader = repository.reader()?;
+            let source = Source::open(&reader, snapshot)?;
+            found.send_set(&source, &access.members, &meter, environment)
+        }
+        _ => {
+            found.send_data(first)?;
+            meter.mark_complete();
+            found.send_end(first, choice)
+        }
+    };
+    meter.report_during(first, environment, || match &found.backup {
+        Some((_, it)) => lease::hold(&access.store, &it.record.taken.snapshot, environment, send),
+        None => send(),
     })?;
     Ok(found.restored)
 }
@@ -136,13 +155,37 @@ fn is_postponed(error: &anyhow::Error) -> bool {
 }
 
 impl Found {
-    /// Sends all parts except `end`.
-    fn send_data(&self, access: &ClusterAccess, first: &dyn Member) -> Result<()> {
+    /// Calls the parts `begin`, `load` and `end` of a restore into a running cluster.
+    fn send_set(
+        &self,
+        source: &Source<'_>,
+        members: &[Arc<dyn Member>],
+        meter: &Meter<'_>,
+        environment: &impl Surroundings,
+    ) -> Result<()> {
+        let params = |part: &str| self.with_common_params(json!({"part": part}));
+        source.call_coordinator(members, &params("begin"))?;
+        source.call_all(members, &params("load"))?;
+        meter.mark_complete();
+        // A running cluster records its progress, so a brief outage need not repeat the whole load.
+        let mut retries = 0..END_RETRIES;
+        loop {
+            match source.call_coordinator(members, &params("end")) {
+                Err(error) if is_postponed(&error) && retries.next().is_some() => {
+                    environment.pause(END_RETRY_DELAY);
+                }
+                ended => return ended.map(drop),
+            }
+        }
+    }
+
+    /// Sends all parts except `end` to the bootstrap member.
+    fn send_data(&self, first: &dyn Member) -> Result<()> {
         let log_from = if let Some((repository, snapshot)) = &self.backup {
             let reader = repository.reader()?;
-            let mut write = |into: &mut dyn Write| reader.read(snapshot, None, into);
+            let contents = reader.contents(snapshot)?;
+            let mut write = |into: &mut dyn Write| contents.read(STREAM_FILE, None, into);
             self.call(first, json!({"part": "backup"}), &mut write)?;
-            self.send_shares(access, &reader, snapshot)?;
             snapshot.record.taken.log_from.clone()
         } else {
             // The agent fills in the directory.
@@ -163,12 +206,7 @@ impl Found {
     }
 
     /// Sends the part `end`, with the recovery target and the masking statements.
-    fn send_end(
-        &self,
-        first: &dyn Member,
-        choice: &Choice,
-        environment: &impl Surroundings,
-    ) -> Result<()> {
+    fn send_end(&self, first: &dyn Member, choice: &Choice) -> Result<()> {
         let mut params = json!({"part": "end", "masked": choice.mask.is_some()});
         if let Some(end) = &self.end {
             params["segment"] = json!(end.segment);
@@ -181,54 +219,18 @@ impl Found {
         }
         let mask = choice.mask.as_deref().unwrap_or_default();
         let mut write = |into: &mut dyn Write| Ok(into.write_all(mask.as_bytes())?);
-        // A running cluster records its progress, so a brief outage need not repeat the whole load.
-        let mut retries = 0..choice.spread_over.map_or(0, |_| END_RETRIES);
-        loop {
-            match self.call(first, params.clone(), &mut write) {
-                Err(error) if is_postponed(&error) && retries.next().is_some() => {
-                    environment.pause(END_RETRY_DELAY);
-                }
-                ended => return ended.map(drop),
-            }
-        }
+        self.call(first, params, &mut write).map(drop)
     }
 
-    fn call(&self, member: &dyn Member, mut params: Value, input: Input<'_>) -> Result<Value> {
+    fn call(&self, member: &dyn Member, params: Value, input: Input<'_>) -> Result<Value> {
+        member.call(Verb::Restore, &self.with_common_params(params), Some(input))
+    }
+
+    fn with_common_params(&self, mut params: Value) -> Value {
         for (name, value) in self.params.as_object().into_iter().flatten() {
             params[name] = value.clone();
         }
-        member.call(Verb::Restore, &params, Some(input))
-    }
-
-    /// Sends the data streams of a multi-member backup, one at a time per member. No call is still
-    /// running when this returns.
-    fn send_shares(
-        &self,
-        access: &ClusterAccess,
-        reader: &Reader<'_>,
-        snapshot: &Snapshot,
-    ) -> Result<()> {
-        let shares = snapshot.record.shares.len();
-        let all: Vec<_> = (0..shares).zip(access.members.iter().cycle()).collect();
-        for round in all.chunks(access.members.len().clamp(1, MAX_CONCURRENT_SHARES)) {
-            std::thread::scope(|scope| {
-                let mut calls = vec![];
-                for &(share, member) in round {
-                    let params = json!({"part": "share", "share": share, "shares": shares});
-                    let mut write =
-                        move |into: &mut dyn Write| reader.read(snapshot, Some(share), into);
-                    calls.push(scope.spawn(move || self.call(&**member, params, &mut write)));
-                }
-                let mut ends = calls.into_iter().map(std::thread::ScopedJoinHandle::join);
-                ends.try_for_each(|end| {
-                    end.map_err(|_| {
-                        anyhow!("the thread that sends one member's part of the backup panicked")
-                    })?
-                    .map(drop)
-                })
-            })?;
-        }
-        Ok(())
+        params
     }
 }
 

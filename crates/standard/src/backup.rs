@@ -3,7 +3,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::result::Exit;
 use crate::segment_names::SegmentNames;
@@ -26,8 +26,8 @@ pub const REPORT_TRAILER: &str = "backlot-report";
 /// Maximum size of a log segment, in bytes. A mover (backup or restore pod) buffers a whole segment
 /// in memory.
 pub const MAX_SEGMENT_BYTES: usize = 64 << 20;
-/// Maximum number of data streams (shares) in a multi-member backup.
-pub const MAX_SHARES: usize = 64;
+/// Prefix of the names under which the output of the part `commit` of a backup set is stored.
+pub const COMMIT_PREFIX: &str = "commit.";
 
 /// How an image's data is backed up and restored (SPEC.md §5.6).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -81,15 +81,15 @@ pub enum RestorePhase {
     Running,
 }
 
-/// Whether one member streams the whole backup, or several members each stream a part.
+/// Whether one member streams the whole backup, or several members provide a set of files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Scope {
     /// A single stream contains all data.
     #[default]
     Cluster,
-    /// Several members each stream a part (share) of the backup's data.
-    Member,
+    /// Several members provide a set of files. Since 0.13.
+    Files,
 }
 
 /// A method of taking a full backup of a cluster.
@@ -98,7 +98,7 @@ pub enum Scope {
 pub struct Method {
     /// Name of the method, passed to `backup` and `restore` as `params.method`.
     pub name: String,
-    /// Whether one member streams the whole backup, or several members each stream a part.
+    /// Whether one member streams the whole backup, or several members provide a set of files.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scope: Scope,
     /// The member that takes the backup.
@@ -174,16 +174,53 @@ pub struct RestoreSpace {
     pub replicated_bytes: u64,
 }
 
-/// Output of the `backup` call that starts a multi-member backup (the part `begin`).
+/// A file of a backup set, as a member announces it in the part `list`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedFile {
+    /// The file's name, which is unique in the set. It has 1 to 200 letters, digits and `-._`.
+    pub name: String,
+    /// Whether to take the file with this name from the previous backup, instead of reading it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reuse: bool,
+    /// Estimated size in bytes, for progress reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    /// Any information that the image needs to read or restore the file.
+    #[serde(default)]
+    pub attributes: Map<String, Value>,
+}
+
+/// A file of a backup set that has been stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct SetOutput {
-    /// Number of streams (shares) into which the backup's data is split.
-    pub shares: usize,
-    /// Opaque identifier of a multi-member backup, passed to its later `backup` calls. At most 512
-    /// letters, digits and `-._`.
-    #[serde(default)]
-    pub set: String,
+pub struct StoredFile {
+    /// The name under which the file was listed, or `commit.MEMBER`.
+    pub name: String,
+    /// The member that provided the file.
+    pub member: String,
+    /// Size in bytes.
+    pub bytes: u64,
+    /// The listed attributes, and the output of the call that wrote the file.
+    pub attributes: Map<String, Value>,
+}
+
+/// The description of a complete backup set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SetIndex {
+    /// What the part `begin` wrote.
+    pub plan: Value,
+    /// The files, sorted by name.
+    pub files: Vec<StoredFile>,
+}
+
+/// Whether a member may list a file of a backup set under this name.
+pub fn is_file_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    (1..=200).contains(&name.len())
+        && name.bytes().all(is_plain)
+        && !name.starts_with(COMMIT_PREFIX)
 }
 
 /// Output of the image's `rotate-log` verb.

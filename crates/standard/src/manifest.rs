@@ -201,7 +201,7 @@ impl Default for MemberCount {
         Self {
             min: 1,
             default: 3,
-            max: 99,
+            max: 999,
             odd: false,
         }
     }

@@ -71,6 +71,9 @@ pub struct Progress {
     /// A one-line progress message for users.
     #[serde(default)]
     pub note: String,
+    /// Data that is still to be moved, in bytes. Since 0.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_bytes: Option<u64>,
 }
 
 /// When and where to try again.

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use backlot_standard::STANDARD;
-use backlot_standard::backup::{BackupOutput, RotateLogOutput, SetOutput};
+use backlot_standard::backup::{BackupOutput, ListedFile, RotateLogOutput, SetIndex};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::request::Request;
 use backlot_standard::result::{
@@ -108,7 +108,8 @@ fn result_schema_is_up_to_date_and_describes_every_output() {
         generator.subschema_for::<backlot_standard::import::ImportOutput>();
         generator.subschema_for::<backlot_standard::objects::ObjectOutput>();
         generator.subschema_for::<BackupOutput>();
-        generator.subschema_for::<SetOutput>();
+        generator.subschema_for::<ListedFile>();
+        generator.subschema_for::<SetIndex>();
         generator.subschema_for::<RotateLogOutput>();
     });
     for output in ["RenderOutput", "HealthOutput", "ReconfigureOutput"] {

@@ -1,6 +1,7 @@
 //! Integration tests of the agent with real processes, real TLS and a fixture image.
 #![expect(clippy::unwrap_used, reason = "test support")]
 
+mod backup_sets;
 mod client;
 mod container;
 mod elections;

@@ -27,6 +27,22 @@ fn member_with(more: &str) -> (TestMember, Client) {
     (member, mover)
 }
 
+/// Starts a ready member whose image has backup sets. `rules` are added to the manifest's `verbs`.
+pub fn member_with_sets(rules: &str) -> (TestMember, Client) {
+    let (member, mover) = member_with("restorePhase: running");
+    member.edit_manifest("consistency: exact", "consistency: exact, scope: files");
+    (start_with_rules(member, rules), mover)
+}
+
+fn start_with_rules(mut member: TestMember, rules: &str) -> TestMember {
+    member.edit_manifest("verbs:", &format!("verbs:{rules}"));
+    member.bootstrap();
+    member.wait("ready", || {
+        member.operator.get("/readyz").unwrap().status == 200
+    });
+    member
+}
+
 fn call(mover: &Client, verb: &str, params: &Value, body: &[u8]) -> Response {
     let headers = format!("te: trailers\r\nbacklot-params: {params}\r\n");
     mover
@@ -132,11 +148,7 @@ fn a_restore_completes_only_after_an_uninterrupted_last_part() {
 
 #[test]
 fn a_running_member_restores_only_once_and_only_if_the_view_allows_it() {
-    let (mut member, mover) = member_with("restorePhase: running");
-    member.bootstrap();
-    member.wait("ready", || {
-        member.operator.get("/readyz").unwrap().status == 200
-    });
+    let (member, mover) = member_with_sets("");
     let give = |params| call(&mover, "restore", &params, b"").status;
     assert_eq!(give(json!({"part": "backup"})), 409);
     let mut restoring = view(3, true);
@@ -257,21 +269,12 @@ fn an_incomplete_spool_is_offered_to_a_late_archiver_but_not_reported_as_complet
     );
 }
 
-/// Starts a ready member whose `backup` and `restore` time out after two seconds.
-fn member_with_short_timeouts() -> (TestMember, Client) {
-    let (mut member, mover) = member_with("restorePhase: running");
-    let rules = "verbs:\n  backup: {timeoutSeconds: 2}\n  restore: {timeoutSeconds: 2}";
-    member.edit_manifest("verbs:", rules);
-    member.bootstrap();
-    member.wait("ready", || {
-        member.operator.get("/readyz").unwrap().status == 200
-    });
-    (member, mover)
-}
+const SHORT_TIMEOUTS: &str = "\n  backup: {timeoutSeconds: 2}\n  restore: {timeoutSeconds: 2}";
 
 #[test]
 fn a_backup_times_out_only_if_it_sends_no_data() {
-    let (member, mover) = member_with_short_timeouts();
+    let (member, mover) = member();
+    let member = start_with_rules(member, SHORT_TIMEOUTS);
     member.behave("backup", "for i in $(seq 25); do echo row; sleep 0.2; done");
     let slow = trailer(&call(&mover, "backup", &json!({}), b""));
     assert_eq!(slow["exit"], "done", "{slow}");
@@ -282,11 +285,25 @@ fn a_backup_times_out_only_if_it_sends_no_data() {
 }
 
 #[test]
-fn a_restore_times_out_only_if_it_reads_no_data() {
-    let (member, mover) = member_with_short_timeouts();
+fn a_restore_into_a_running_cluster_times_out_only_without_progress() {
+    let (member, mover) = member_with_sets(SHORT_TIMEOUTS);
     let mut restoring = view(3, true);
     restoring.restoring = true;
     member.send_view(&restoring);
+    let exit = || trailer(&call(&mover, "restore", &json!({"part": "load"}), b""))["exit"].take();
+    member.behave("restore", "for i in $(seq 25); do echo; sleep 0.2; done");
+    assert_eq!(exit(), "done");
+    member.behave("restore", "sleep 60");
+    assert_eq!(exit(), "unknown");
+}
+
+#[test]
+fn a_restore_times_out_only_if_it_reads_no_data() {
+    let (mut member, mover) = member();
+    member.edit_manifest("verbs:", &format!("verbs:{SHORT_TIMEOUTS}"));
+    member.start();
+    member.send_view(&view(1, false));
+    member.wait_blocked("WaitingForBootstrap");
     let (part, data) = (json!({"part": "backup"}), vec![0; 25 << 20]);
     let read = "for i in $(seq 25); do head -c 1048576 >/dev/null; sleep 0.2; done";
     member.behave("restore", read);

@@ -15,8 +15,8 @@ use serde_json::json;
 
 use super::mover::{self, JobState, Work};
 use super::{
-    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, backup_result, creation_time, is_leader,
-    is_unfinished, seconds_between, set_condition, transfer, verification,
+    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, backup_result, creation_time, is_healthy,
+    is_leader, is_unfinished, seconds_between, set_condition, transfer, verification,
 };
 use crate::lifecycle::stopping;
 use crate::model::conditions::Conditions as _;
@@ -288,6 +288,10 @@ fn sources<'a>(subject: Subject<'a>, method: &Method) -> Vec<&'a MemberStatus> {
             is_leader(member),
         )
     });
+    if !members.is_empty() {
+        let others = subject.other_participants().flatten();
+        members.extend(others.filter(|it| is_healthy(it)));
+    }
     members
 }
 

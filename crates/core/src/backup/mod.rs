@@ -292,6 +292,10 @@ fn write_status(database: &Database, status: DatabaseStatus, step: &mut Step) {
     }
 }
 
+fn is_healthy(member: &MemberStatus) -> bool {
+    member.health.as_ref().is_some_and(|health| health.ready)
+}
+
 impl<'a> Subject<'a> {
     fn database(self) -> &'a Database {
         &self.snapshot.database
@@ -299,10 +303,13 @@ impl<'a> Subject<'a> {
 
     /// Returns the status of each joined data member, or `None` for a member that has not reported.
     fn members(self) -> impl Iterator<Item = Option<&'a MemberStatus>> {
+        self.members_of(self.desired.manifest.bound_component())
+    }
+
+    fn members_of(self, component: &'a str) -> impl Iterator<Item = Option<&'a MemberStatus>> {
         let groups = self.database().status.iter().flat_map(|it| &it.groups);
-        let bound =
-            groups.filter(move |it| it.component == self.desired.manifest.bound_component());
-        let joined = bound
+        let joined = groups
+            .filter(move |it| it.component == component)
             .flat_map(|it| &it.members)
             .filter(|it| it.state == MemberState::Joined);
         joined.map(move |member| {
@@ -312,8 +319,20 @@ impl<'a> Subject<'a> {
     }
 
     fn ready_members(self) -> impl Iterator<Item = &'a MemberStatus> {
-        let is_ready = |it: &&MemberStatus| it.health.as_ref().is_some_and(|health| health.ready);
-        self.members().flatten().filter(is_ready)
+        self.members().flatten().filter(|it| is_healthy(it))
+    }
+
+    /// Returns the members of the other stateful components in the data members' engine cluster,
+    /// such as dedicated voters and storage tiers. They take part in backup sets (SPEC §5.6).
+    fn other_participants(self) -> impl Iterator<Item = Option<&'a MemberStatus>> {
+        let manifest = &self.desired.manifest;
+        let (bound, has_sets) = (manifest.bound_component(), manifest.restores_running());
+        let others = manifest.components.iter().filter(move |it| {
+            let is_same_cluster =
+                manifest.root_component(&it.name) == manifest.root_component(bound);
+            has_sets && is_same_cluster && it.name != bound && !it.stateless
+        });
+        others.flat_map(move |it| self.members_of(&it.name))
     }
 
     /// Returns the ready members, leader first.

@@ -15,24 +15,39 @@ pub(super) fn data_component(desired: &Desired) -> Option<&DesiredComponent> {
     components.find(|it| it.declared.name == desired.manifest.bound_component())
 }
 
+/// Returns the components that store data: the bound component, and the stateful ones that join it.
+fn storing_components(desired: &Desired) -> impl Iterator<Item = &DesiredComponent> {
+    let manifest = &desired.manifest;
+    desired.components.iter().filter(|it| {
+        let mut chain = manifest.chain(&it.declared.name);
+        chain.any(|name| name == manifest.bound_component()) && !it.declared.stateless
+    })
+}
+
 /// Size in bytes of the volume of a member that stores data, including automatic expansion so far.
+/// With storage tiers, this is the average of all their members.
 pub(super) fn volume_bytes(subject: Subject<'_>) -> u64 {
     let desired = subject.desired;
-    let claims = subject.snapshot.objects.claims.iter().filter(|claim| {
-        belongs_to(*claim, &desired.cluster_uid)
-            && label(*claim, labels::COMPONENT) == Some(desired.manifest.bound_component())
-    });
-    let largest = claims.filter_map(|claim| volumes::requested(claim)).max();
-    let grown = largest.min(desired.growth.map(|it| it.max));
-    grown
-        .max(data_component(desired).map(|it| it.storage_bytes))
-        .unwrap_or(0)
+    let size = |component: &DesiredComponent| {
+        let claims = subject.snapshot.objects.claims.iter().filter(|claim| {
+            belongs_to(*claim, &desired.cluster_uid)
+                && label(*claim, labels::COMPONENT) == Some(&component.declared.name)
+        });
+        let largest = claims.filter_map(|claim| volumes::requested(claim)).max();
+        let grown = largest.min(desired.growth.map(|it| it.max));
+        grown.unwrap_or(0).max(component.storage_bytes)
+    };
+    let Some(members) = spread_over(desired) else {
+        return data_component(desired).map_or(0, size);
+    };
+    let sizes = storing_components(desired).map(|it| size(it).saturating_mul(it.members.into()));
+    sizes.fold(0, u64::saturating_add) / u64::from(members.max(1))
 }
 
 /// Returns the number of members that share the restored data, or `None` if one member receives the
 /// whole backup.
 pub(super) fn spread_over(desired: &Desired) -> Option<u32> {
-    let members = data_component(desired)?.members;
+    let members = storing_components(desired).map(|it| it.members).sum();
     desired.manifest.restores_running().then_some(members)
 }
 

@@ -186,6 +186,9 @@ fn recipients(subject: Subject<'_>, is_sent: bool) -> (Vec<&MemberStatus>, bool)
         // repeated on the other members. On a loaded cluster the verb succeeds without any effect.
         let mut recipients = subject.serving();
         recipients.retain(|member| !member.restored && subject.is_ready());
+        if !recipients.is_empty() {
+            recipients.extend(subject.other_participants().flatten());
+        }
         let is_reported = subject.members().flatten().any(|member| member.restored);
         let is_unanimous = subject.members().all(|it| it.is_some_and(|it| it.restored));
         let was_open = !bootstrap_record::was_never_open(subject.snapshot, manifest);

@@ -278,8 +278,10 @@ fn a_running_restore_accepts_separate_voters() {
     let Some(Task::Restore(cluster, choice)) = fixture.task() else {
         panic!("{}", fixture.world.condition("Ready"));
     };
-    assert_eq!(choice.spread_over, cluster.members.len().try_into().ok());
-    assert!(!format!("{:?}", cluster.members).contains("keeper"));
+    // The voters take part, but only after the members that store the data.
+    let is_voter = cluster.members.iter().map(|it| it.name.contains("keeper"));
+    let storing = choice.spread_over.unwrap() as usize;
+    assert!(is_voter.eq([vec![false; storing], vec![true; 3]].concat()));
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn has_spare(kind: FileType) -> bool {
     matches!(kind, FileType::Key | FileType::Snapshot)
 }
 
-fn checksum(content: &[u8]) -> String {
+pub(super) fn checksum(content: &[u8]) -> String {
     hex::encode(digest::digest(&digest::SHA256, content))
 }
 

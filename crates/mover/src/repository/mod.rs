@@ -1,18 +1,18 @@
 //! Stores the backups of one Database in a restic repository.
 //!
-//! A restic snapshot contains the verb's stream, the shares of a backup set, and the Database's
+//! A restic snapshot contains the verb's stream or the files of a backup set, and the Database's
 //! metadata. The snapshot's description is a serialized [`Record`].
 //!
 //! Invariant: a snapshot is written only after the verb has reported a complete stream, and every
 //! pack that it uses, new or reused, was read back.
 
 mod backend;
+mod contents;
 mod reader;
 
-use std::collections::BTreeSet;
-use std::io::Cursor;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::backup::BackupResult;
@@ -26,15 +26,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::ClusterAccess;
-pub use crate::drafting::Part;
-use crate::drafting::{Files, StreamResults};
-use crate::member::Opener;
+use crate::drafting::{BufferedStream, Files};
+pub use crate::drafting::{Content, Part};
 use backend::Backend;
+pub use contents::Contents;
 pub use reader::{Depth, Reader};
 
 type Open = rustic_core::Repository<OpenStatus>;
 
-const DATA: &str = "data";
+/// Name of the file that holds a backup that is a single stream.
+pub const STREAM_FILE: &str = "data";
 const METADATA_FILE: &str = "database.json";
 
 /// A backup's metadata, stored as JSON in the description of its snapshot.
@@ -55,11 +56,9 @@ pub struct Record {
     pub version: String,
     /// Name of the backup method in the image's manifest.
     pub method: String,
-    /// SHA-256 of the backup's data stream.
-    pub sha256: String,
-    /// SHA-256 of each member's stream in a multi-member backup.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub shares: Vec<String>,
+    /// Whether the backup is a set of files rather than a single stream.
+    #[serde(default)]
+    pub is_set: bool,
     /// UID of the namespace that owns the backup.
     #[serde(default)]
     pub namespace_uid: Option<String>,
@@ -97,9 +96,9 @@ pub struct Snapshot {
 
 /// Backup data that has been uploaded but not yet committed as a restic snapshot.
 pub struct Draft {
-    /// The size, checksum and verb output of each uploaded data stream.
-    pub parts: Vec<Part>,
-    /// Total length of the streams in bytes.
+    /// The size and verb output of each uploaded stream, by file name.
+    pub parts: BTreeMap<String, Part>,
+    /// Size of the backup's data in bytes.
     pub bytes: u64,
     /// Bytes added to the repository.
     pub stored_bytes: u64,
@@ -231,37 +230,44 @@ impl Repository {
         Ok(all)
     }
 
-    /// Uploads the streams and the metadata `about`, without writing a snapshot. In a multi-member
-    /// backup, the first stream comes from the `begin` call and the others contain the members'
-    /// data.
+    /// Uploads `contents` and the metadata `about`, without writing a snapshot. `parent` is the
+    /// backup from which files are reused.
     ///
     /// # Errors
     /// Fails if a stream or its verb fails, the store is unavailable, or the quota is exhausted.
-    pub fn draft(&self, streams: Vec<Opener>, about: &Value) -> Result<Draft> {
+    pub fn draft(
+        &self,
+        mut contents: BTreeMap<String, Content>,
+        about: &Value,
+        parent: Option<&Snapshot>,
+    ) -> Result<Draft> {
         let indexed = self.index(Open::to_indexed_ids_checked)?;
-        let (taps, results) = StreamResults::of(streams);
-        let about = serde_json::to_vec_pretty(about)?;
-        let metadata_bytes = about.len() as u64;
-        let named = |(index, tap): (usize, _)| (file_name(index.checked_sub(1)), tap);
-        let mut files: Vec<_> = taps.into_iter().enumerate().map(named).collect();
-        files.push((METADATA_FILE.to_owned(), Box::new(Cursor::new(about))));
-        files.sort_by(|one, other| one.0.cmp(&other.0));
-        let options = BackupOptions::default().parent_opts(ParentOptions::default().force(true));
+        let about = BufferedStream::of_json(about);
+        contents.insert(METADATA_FILE.into(), Content::Stream(Box::new(|| about)));
+        let file_count = contents.len() as u64;
+        let (source, results) = Files::new(contents);
+        let parents = Vec::from_iter(parent.map(|it| it.file.id.to_hex().to_string()));
+        let reuse = ParentOptions::default().force(parents.is_empty());
+        let options = BackupOptions::default().parent_opts(reuse.parents(parents));
         // `rustic_core` would write a snapshot even if a stream failed.
         self.backend.is_drafting.store(true, Ordering::SeqCst);
-        let source = Files(Mutex::new(files));
-        let file = indexed.archive(&options, &source, SnapshotFile::default(), &[DATA.into()]);
+        let paths = [STREAM_FILE.into()];
+        let file = indexed.archive(&options, &source, SnapshotFile::default(), &paths);
         self.backend.is_drafting.store(false, Ordering::SeqCst);
         let file = self.explained(file)?;
         self.backend.take_failure().map_or(Ok(()), Err)?;
         let parts = results.parts()?;
-        let bytes = parts.iter().map(|part| part.bytes).sum();
+        let read_bytes: u64 = parts.values().map(|part| part.bytes).sum();
         let summary = file.summary.as_ref();
         let summary = summary.context(
             "the new restic snapshot has no size summary, so the upload cannot be verified",
         )?;
-        let is_complete = summary.total_bytes_processed == bytes + metadata_bytes;
-        ensure!(is_complete, "the backup was not uploaded completely");
+        ensure!(
+            (summary.total_files_processed, summary.total_bytes_processed)
+                == (file_count, read_bytes),
+            "the backup was not uploaded completely"
+        );
+        let bytes = read_bytes - parts[METADATA_FILE].bytes;
         Ok(Draft {
             parts,
             bytes,
@@ -388,8 +394,4 @@ impl Repository {
         }
         Ok(used)
     }
-}
-
-fn file_name(share: Option<usize>) -> String {
-    share.map_or(DATA.to_owned(), |share| format!("share-{share:02}"))
 }

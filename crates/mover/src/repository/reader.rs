@@ -1,7 +1,6 @@
 //! Reads and checks backups. Intact blobs in a damaged restic pack file remain readable.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result, ensure};
@@ -9,8 +8,7 @@ use rustic_core::repofile::{BlobType, Node};
 use rustic_core::{DataId, FileType, Id, IndexedFullStatus, PackedId, RusticResult, TreeId};
 
 use super::backend::path;
-use super::{Repository, Snapshot, file_name};
-use crate::drafting::{Checksum, ChecksumWriter};
+use super::{Contents, Repository, Snapshot};
 
 type Indexed = rustic_core::Repository<IndexedFullStatus>;
 
@@ -49,35 +47,29 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
-    /// Writes the first stream of a backup, or one member's stream of a multi-member backup, to
-    /// `into`.
+    /// Lists the files of a backup.
     ///
     /// # Errors
-    /// Fails on an IO error, or if the data differs from what the member sent. A difference may be
-    /// detected only after the last byte was written.
-    pub fn read(
-        &self,
-        snapshot: &Snapshot,
-        share: Option<usize>,
-        into: &mut dyn io::Write,
-    ) -> Result<()> {
-        let record = &snapshot.record;
-        let damaged = || format!("backup {} is damaged; restore another one", record.name);
-        let mut files = self.files(snapshot.file.tree)?.into_iter().flatten();
-        let file = files
-            .find(|it| it.name == file_name(share))
-            .with_context(damaged)?;
-        let mut writer = ChecksumWriter(into, Checksum::default());
-        if let [index] = &self.indexes[..] {
-            self.repository.explained(index.dump(&file, &mut writer))?;
-        } else {
-            for blob in file.content.iter().flatten() {
-                writer.write_all(&self.blob(blob)?.with_context(damaged)?)?;
-            }
-        }
-        let sha256 = share.map_or(Some(&record.sha256), |share| record.shares.get(share));
-        ensure!(Some(&writer.1.hex()) == sha256, damaged());
-        Ok(())
+    /// Fails if the store cannot be read or the list is damaged.
+    pub fn contents(&'a self, snapshot: &'a Snapshot) -> Result<Contents<'a>> {
+        let backup_name = &snapshot.record.name;
+        let damaged = || format!("backup {backup_name} is damaged; restore another one");
+        let files = self.files(snapshot.file.tree)?.with_context(damaged)?;
+        Ok(Contents {
+            reader: self,
+            backup_name,
+            files: files.into_iter().map(|it| (it.name.clone(), it)).collect(),
+        })
+    }
+
+    /// Whether a blob is in a restic pack file that is not known to be damaged.
+    pub(super) fn is_reusable(&self, blob: &DataId) -> bool {
+        self.indexes[0].get_index_entry(blob).is_ok()
+    }
+
+    pub(super) fn blob_length(&self, blob: &DataId) -> Option<u64> {
+        let mut entries = self.indexes.iter().map(|it| it.get_index_entry(blob));
+        Some(entries.find_map(Result::ok)?.data_length().into())
     }
 
     /// Describes why a backup cannot be restored; `None` if it can.
@@ -171,7 +163,7 @@ impl<'a> Reader<'a> {
         Ok(self.files(tree)?.map(contents))
     }
 
-    fn blob(&self, id: &DataId) -> Result<Option<bytes::Bytes>> {
+    pub(super) fn blob(&self, id: &DataId) -> Result<Option<bytes::Bytes>> {
         self.first_readable(|index| index.cat_blob(BlobType::Data, &id.to_hex()))
     }
 

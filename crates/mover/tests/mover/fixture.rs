@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::backup::BackupResult;
 use backlot_api::job::{BackupRequest, Choice, Cluster, Outcome};
-use backlot_mover::member::{Input, Member, Stream};
+use backlot_mover::member::{Exchange, Input, Member, Stream};
 use backlot_mover::store::Store;
 use backlot_mover::{ClusterAccess, Surroundings};
 use backlot_standard::backup::{ArchiveReport, LogTail, TransferReport};
@@ -41,9 +41,16 @@ pub struct MemberState {
     pub data: Vec<u8>,
     /// Truncates the stream to this many bytes, with an IO error (`true`) or a clean end (`false`).
     pub breaks: Option<(usize, bool)>,
-    /// Whether the member always returns the first data stream of a multi-member backup, regardless
-    /// of which stream is requested.
-    pub sends_wrong_share: bool,
+    /// The parts of backup sets that were called.
+    pub set_calls: Vec<String>,
+    /// An additional entry in the member's list of files.
+    pub extra_file: Option<Value>,
+    /// A request that the member sends at the start of `load`.
+    pub extra_request: Option<&'static str>,
+    /// Whether `load` blocks until it is cancelled.
+    pub waits_for_cancellation: bool,
+    /// Whether the part `end` of a restore blocks.
+    pub delays_end: bool,
     /// Whether the member refuses to commit a multi-member backup.
     pub has_changed: bool,
     /// Number of calls of a restore's part `end` that ask for a retry.
@@ -108,40 +115,27 @@ impl Member for FakeMember {
         &self.0
     }
 
-    fn backup(&self, params: &Value) -> Result<Box<dyn Stream>> {
+    fn exchange(&self, verb: Verb, params: &Value) -> Result<Exchange> {
+        drop(self.reach()?);
+        crate::set_member::start(self, verb, params)
+    }
+
+    fn backup(&self, _: &Value) -> Result<Box<dyn Stream>> {
         let mut state = self.reach()?;
-        let complete = |bytes: &[u8], output| {
-            Ok(Box::new(FakeStream(Cursor::new(bytes.into()), None, output)) as _)
-        };
-        let number = |name: &str| params[name].as_u64().map(|it| usize::try_from(it).unwrap());
-        match params["part"].as_str() {
-            Some("begin") => {
-                return complete(b"schema", json!({"shares": params["members"], "set": "1"}));
-            }
-            Some("commit") if state.has_changed => bail!("the schema has changed"),
-            Some("commit") => return complete(b"", json!({"position": "committed"})),
-            _ => {}
-        }
-        let (share, shares) = (
-            number("share")
-                .filter(|_| !state.sends_wrong_share)
-                .unwrap_or(0),
-            number("shares").unwrap_or(1),
-        );
-        let edge = |share| state.data.len() * share / shares;
-        let mut data = state.data[edge(share)..edge(share + 1)].to_vec();
+        let mut data = state.data.clone();
         let (length, how) = state.breaks.unzip();
         data.truncate(length.unwrap_or(usize::MAX));
         state.transferred_bytes += data.len() as u64;
         let output = json!({
-            "logFrom": state.last, "share": share, "segmentRollover": state.rollover, "lineage": state.history.last(),
+            "logFrom": state.last, "segmentRollover": state.rollover, "lineage": state.history.last(),
         });
         Ok(Box::new(FakeStream(Cursor::new(data), how, output)))
     }
 
     fn call(&self, verb: Verb, params: &Value, input: Option<Input<'_>>) -> Result<Value> {
         let awaits_report = |state: &MemberState| {
-            state.awaits_complete_report && !state.transfer_reports.iter().any(|it| it.is_complete)
+            let is_reported = state.transfer_reports.iter().any(|it| it.is_complete);
+            state.delays_end || state.awaits_complete_report && !is_reported
         };
         while params["part"] == "end" && awaits_report(&self.state()) {
             std::thread::sleep(Duration::from_millis(1));
@@ -155,11 +149,6 @@ impl Member for FakeMember {
                 "timelineFrom": state.last.as_ref().map(|it| &it[..1]),
                 "diverged": lineages.any(|it| !state.history.contains(&it)),
             }));
-        }
-        if params["part"] == "end" && state.postponed_ends > 0 {
-            state.postponed_ends -= 1;
-            let report = serde_json::from_value(json!({"exit": "later"}))?;
-            bail!(backlot_mover::member::VerbFailed(report));
         }
         if params["part"] == "backup" {
             state.received.clear();

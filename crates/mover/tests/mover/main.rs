@@ -8,5 +8,6 @@ mod forks;
 mod gaps;
 mod logs;
 mod real_stores;
+mod set_member;
 mod sets;
 mod tenants;

@@ -371,10 +371,10 @@ impl Manifest {
             );
         }
         let mut scopes = backup.methods.iter().map(|method| method.scope);
-        if !is_running && scopes.any(|scope| scope == crate::backup::Scope::Member) {
+        if scopes.any(|scope| is_running != (scope == crate::backup::Scope::Files)) {
             errors.add(
                 "backup.restorePhase",
-                "must be `running` if a backup method has `scope: member`",
+                "must be `running` if and only if the backup methods have `scope: files`",
             );
         }
         if is_running && (backup.spool.is_some() || backup.volume_snapshots) {

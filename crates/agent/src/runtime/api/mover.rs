@@ -23,6 +23,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{HeaderMap, HeaderValue, TRAILER};
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
@@ -123,7 +124,11 @@ async fn data(
         // A cluster has one mover at a time, so any running transfer is obsolete.
         runtime.lanes.cancel(Lane::Data);
     }
+    let has_sets = (runtime.image.as_ref()).is_ok_and(|it| it.manifest.restores_running());
     let outcome = match verb {
+        Verb::Backup | Verb::Restore if has_sets => {
+            return exchange(runtime, call, request.into_body());
+        }
         Verb::Backup => return back_up(runtime, call),
         Verb::Restore => restore(&runtime, &call, request.into_body()).await?,
         _ => runtime.call(&call).await,
@@ -202,19 +207,79 @@ fn back_up(runtime: Rc<Runtime>, call: Call) -> io::Result<Response<Body>> {
             () = frames.closed() => None,
             () = engine_stopping(&runtime) => None,
         };
-        let encoded = outcome.and_then(|(outcome, ())| serde_json::to_vec(&report(&outcome)).ok());
-        if let Some(Ok(encoded)) =
-            encoded.map(|encoded| HeaderValue::try_from(BASE64.encode(encoded)))
-        {
-            let mut trailers = HeaderMap::new();
-            trailers.insert(REPORT_TRAILER, encoded);
-            let _ = timeout(STALL_TIMEOUT, frames.send(Frame::trailers(trailers))).await;
+        if let Some((outcome, ())) = outcome {
+            send_report(&outcome, &frames).await;
         }
     });
-    let mut response = Response::new(Body::Frames(receiver));
+    Ok(streamed_response(receiver))
+}
+
+/// Runs one part of a backup set or of its restore. The verb reads the request body and writes the
+/// response body at the same time. Its outcome is sent as a trailer.
+fn exchange(runtime: Rc<Runtime>, call: Call, mut body: Incoming) -> io::Result<Response<Body>> {
+    let (own_end, verb_end) = std::os::unix::net::UnixStream::pair()?;
+    own_end.set_nonblocking(true)?;
+    let (reader, mut writer) = UnixStream::from_std(own_end)?.into_split();
+    let (frames, receiver) = mpsc::channel(2);
+    tokio::task::spawn_local(async move {
+        let activity = Notify::new();
+        let data = DataPipe {
+            direction: Stream::Both,
+            pipe: verb_end.into(),
+            activity: &activity,
+        };
+        let called = async {
+            let outcome = runtime.call_with(&call, Some(data)).await;
+            if is_end_of_restore(&call) && outcome.exit == Exit::Done {
+                mark_restored(&runtime).await?;
+            }
+            Ok(outcome)
+        };
+        let responded = async {
+            let sent = send(reader, &frames, || activity.notify_one());
+            let (outcome, ()) = tokio::try_join!(called, sent)?;
+            send_report(&outcome, &frames).await;
+            Ok::<_, io::Error>(())
+        };
+        // A verb may request no data for hours, so only its own timeout applies here.
+        let fed = async {
+            while let Some(frame) = body.frame().await {
+                let data = frame.map_err(io::Error::other)?.into_data();
+                if writer.write_all(&data.unwrap_or_default()).await.is_ok() {
+                    activity.notify_one();
+                }
+            }
+            let _ = writer.shutdown().await;
+            std::future::pending::<io::Result<()>>().await
+        };
+        tokio::select! {
+            _ = responded => {}
+            _ = fed => {}
+            () = frames.closed() => {}
+            () = engine_stopping(&runtime) => {}
+        }
+        drop(frames);
+        // The mover may still be sending a range. Closing the connection with unread data would
+        // reset it, and the mover could lose the outcome.
+        while let Ok(Some(Ok(_))) = timeout(STALL_TIMEOUT, body.frame()).await {}
+    });
+    Ok(streamed_response(receiver))
+}
+
+fn streamed_response(frames: mpsc::Receiver<Frame<Bytes>>) -> Response<Body> {
+    let mut response = Response::new(Body::Frames(frames));
     let announced = HeaderValue::from_static(REPORT_TRAILER);
     response.headers_mut().insert(TRAILER, announced);
-    Ok(response)
+    response
+}
+
+async fn send_report(outcome: &Outcome, frames: &Frames) {
+    let encoded = serde_json::to_vec(&report(outcome)).map(|it| BASE64.encode(it));
+    if let Ok(Ok(encoded)) = encoded.map(HeaderValue::try_from) {
+        let mut trailers = HeaderMap::new();
+        trailers.insert(REPORT_TRAILER, encoded);
+        let _ = timeout(STALL_TIMEOUT, frames.send(Frame::trailers(trailers))).await;
+    }
 }
 
 /// Resolves when the engine begins to stop. A backup must not delay a shutdown.
@@ -230,9 +295,12 @@ async fn send(
 ) -> io::Result<()> {
     loop {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-        if from.read_buf(&mut chunk).await? == 0 {
-            return Ok(());
-        }
+        match from.read_buf(&mut chunk).await {
+            Ok(0) => return Ok(()),
+            // A socket ends like this if the verb exits without reading all of its input.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(()),
+            read => read?,
+        };
         let sent = timeout(STALL_TIMEOUT, frames.send(Frame::data(chunk.freeze()))).await?;
         sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
         on_sent();
@@ -243,7 +311,7 @@ async fn send(
 async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Result<Outcome> {
     let (reader, writer) = io::pipe()?;
     let mut writer = Some(pipe::Sender::from_owned_fd(writer.into())?);
-    let is_end = call.params.get("part").is_some_and(|part| part == "end");
+    let is_end = is_end_of_restore(call);
     if is_end {
         record_snapshot_use(runtime, "the restore was interrupted".to_owned()).await?;
     }
@@ -274,12 +342,21 @@ async fn restore(runtime: &Runtime, call: &Call, mut body: Incoming) -> io::Resu
         // The disk may be full.
         let _ = record_snapshot_use(runtime, outcome.message()).await;
     } else if is_end {
-        // Without a durable marker, a restarted runtime would bootstrap an empty cluster.
-        let mark = runtime.state_directory.join(RESTORED);
-        disk::run_blocking(move || disk::replace(&mark, b"")).await?;
-        runtime.mark(RESTORED).await;
+        mark_restored(runtime).await?;
     }
     Ok(outcome)
+}
+
+fn is_end_of_restore(call: &Call) -> bool {
+    call.verb == Verb::Restore && call.params.get("part").is_some_and(|part| part == "end")
+}
+
+async fn mark_restored(runtime: &Runtime) -> io::Result<()> {
+    // Without a durable marker, a restarted runtime would bootstrap an empty cluster.
+    let mark = runtime.state_directory.join(RESTORED);
+    disk::run_blocking(move || disk::replace(&mark, b"")).await?;
+    runtime.mark(RESTORED).await;
+    Ok(())
 }
 
 /// Records that a restore may have modified the data of a volume created from a snapshot, which

@@ -300,27 +300,22 @@ fn line_change_blocker(snapshot: &Snapshot, from: &Manifest, to: &Manifest) -> O
 /// Returns the parts of a manifest that must be equal for a rolling update between two images: the
 /// election mode, the components and the volume paths.
 fn shape(snapshot: &Snapshot, manifest: &Manifest) -> impl PartialEq + use<> {
-    // An optional stateless component may be added or removed while it has no members.
+    // An optional component may be added or removed while it has no members.
     let counts = |it: &&Component| {
         let mut groups = snapshot
             .database
             .status
             .iter()
             .flat_map(|status| &status.groups);
-        !it.stateless
-            || it.members.min > 0
+        it.members.min > 0
             || groups.any(|group| group.component == it.name && !group.members.is_empty())
     };
-    let component = |component: &Component| {
-        let Component {
-            name,
-            leader,
-            stateless,
-            joins,
-            ids,
-            ..
-        } = component.clone();
-        (name, leader, stateless, joins, ids)
+    let component = |it: &Component| {
+        let above = manifest.chain(&it.name).skip(1);
+        let mut used = above.filter_map(|name| manifest.component(name).filter(counts));
+        let joined = used.next().map(|it| it.name.clone());
+        let ids = manifest.ids(&it.name);
+        (it.name.clone(), it.leader, it.stateless, joined, ids)
     };
     let volumes = manifest.volumes.iter();
     (

@@ -27,6 +27,7 @@ impl Call {
             let progress = Some(Progress {
                 fraction: 0.5,
                 note: "no other member runs yet".to_owned(),
+                remaining_bytes: None,
             });
             return (
                 10,
