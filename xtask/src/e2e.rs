@@ -64,6 +64,7 @@ pub fn scope(scenario: &str) -> Scope {
         "corrupt_member" => PerEngine(|it| it.damage.is_some()),
         "cpu_saturation" => PerEngine(|it| it.script("saturate").is_some()),
         "imports" => PerEngine(backlot_e2e::import::has_source),
+        "large_backups" => PerEngine(|it| it.script("bulk").is_some()),
         "leader_dies" => PerEngine(|it| it.capabilities.has_leader),
         "leader_is_cut_off" => PerEngine(|it| it.script("session").is_some()),
         "links_lose_no_write" => PerEngine(|it| it.family().is_some()),

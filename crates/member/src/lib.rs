@@ -22,6 +22,7 @@ pub mod last_good;
 pub mod leadership;
 pub mod lifecycle;
 pub mod operation;
+pub mod progress;
 pub mod view;
 pub mod volume;
 

@@ -10,9 +10,6 @@ use crate::back_off;
 /// Maximum number of calls of an image verb that keeps asking for a retry, unless the verb is
 /// declared as long-running.
 const MAX_SHORT_CALLS: u32 = 10;
-/// Maximum time for which a long-running image verb may keep reporting that it has not finished, in
-/// seconds.
-const MAX_LONG_SECONDS: i64 = 24 * 3600;
 /// Maximum number of verb calls with an unknown outcome before the operation fails.
 const MAX_UNKNOWN_CALLS: u32 = 5;
 /// Retry delay for a pending verb that does not specify a delay.
@@ -99,8 +96,9 @@ pub struct Calls {
     pub attempts: u32,
     /// Number of verb calls whose outcome is unknown.
     pub unknowns: u32,
-    /// Seconds since the verb was first called. `None` unless the verb is declared as long-running.
-    pub long: Option<i64>,
+    /// Whether the work has made no progress for too long. `None` unless the verb is declared as
+    /// long-running.
+    pub is_stalled: Option<bool>,
 }
 
 /// Decides from the last call's exit code whether the operation is done, is retried or has failed.
@@ -108,12 +106,10 @@ pub fn classify_exit(exit: Exit, retry: Option<&Retry>, calls: Calls) -> Verdict
     match exit {
         Exit::Done => Verdict::Done,
         Exit::Pending | Exit::Later | Exit::Busy | Exit::EngineState => {
-            let is_exhausted = calls
-                .long
-                .map_or(calls.attempts >= MAX_SHORT_CALLS, |seconds| {
-                    seconds > MAX_LONG_SECONDS
-                });
-            if is_exhausted {
+            if calls
+                .is_stalled
+                .unwrap_or(calls.attempts >= MAX_SHORT_CALLS)
+            {
                 return Verdict::Failed;
             }
             let requested = retry.map(|retry| Duration::from_secs(retry.after_seconds.into()));
@@ -135,15 +131,15 @@ mod tests {
     #[test]
     fn exit_codes_finish_or_retry_an_operation() {
         let again = |seconds| Verdict::Retry(Duration::from_secs(seconds));
-        let calls = |attempts, unknowns, long| Calls {
+        let calls = |attempts, unknowns, is_stalled| Calls {
             attempts,
             unknowns,
-            long,
+            is_stalled,
         };
         let short =
             |exit, attempts, unknowns| classify_exit(exit, None, calls(attempts, unknowns, None));
-        let long = |attempts, seconds| {
-            let calls = calls(attempts, 0, Some(seconds));
+        let long = |attempts, is_stalled| {
+            let calls = calls(attempts, 0, Some(is_stalled));
             classify_exit(Exit::Pending, None, calls)
         };
         assert_eq!(short(Exit::Done, 1, 0), Verdict::Done);
@@ -157,9 +153,9 @@ mod tests {
         };
         let requested = classify_exit(Exit::Pending, Some(&retry), calls(1, 0, None));
         assert_eq!(requested, again(30));
-        // A long verb may take many calls, but not more than a day.
-        assert_eq!(long(5000, 100), again(2));
-        assert_eq!(long(9, MAX_LONG_SECONDS + 1), Verdict::Failed);
+        // A long verb may take many calls, as long as it advances.
+        assert_eq!(long(5000, false), again(2));
+        assert_eq!(long(9, true), Verdict::Failed);
         assert_eq!(short(Exit::Unknown, 1, 1), again(1));
         assert_eq!(short(Exit::Unknown, 4, 4), again(8));
         assert_eq!(short(Exit::Unknown, 5, 5), Verdict::Failed);

@@ -8,13 +8,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
+use backlot_api::job::LEASES;
 use jiff::Timestamp;
 
 use crate::progress::repeat_during;
 use crate::store::Store;
 use crate::{Surroundings, format_error};
 
-const DIRECTORY: &str = "restores";
 const RENEWAL_INTERVAL: Duration = Duration::from_hours(1);
 /// Seconds after which the lease of a restore that has crashed ends.
 const LEASE_SECONDS: i64 = 86_400;
@@ -29,7 +29,7 @@ pub(crate) fn hold<T>(
     environment: &impl Surroundings,
     work: impl FnOnce() -> T,
 ) -> T {
-    let (leases, current) = (store.below(DIRECTORY), Mutex::new(None::<String>));
+    let (leases, current) = (store.below(LEASES), Mutex::new(None::<String>));
     let replace = |name: Option<String>| {
         let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
         let old = std::mem::replace(&mut *current, name);
@@ -58,7 +58,7 @@ pub(crate) fn hold<T>(
 /// Returns the restic snapshot IDs of the backups that are being restored, and deletes expired
 /// leases.
 pub(crate) fn leased_snapshots(store: &Store, now: Timestamp) -> Result<BTreeSet<String>> {
-    let (leases, mut snapshots) = (store.below(DIRECTORY), BTreeSet::new());
+    let (leases, mut snapshots) = (store.below(LEASES), BTreeSet::new());
     for (name, _) in leases.list()? {
         let Some((snapshot, time)) = name.split_once('-') else {
             continue;

@@ -68,6 +68,22 @@ pub struct OperationReport {
     /// Result of the last call.
     #[serde(default)]
     pub result: VerbResult,
+    /// The data moved so far, if the verb reports `progress.remainingBytes`. Since 0.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub throughput: Option<Throughput>,
+}
+
+/// The amount of data that long-running work has moved, as measured by the agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Throughput {
+    /// Bytes moved so far.
+    pub done_bytes: u64,
+    /// Estimated number of bytes to move. Absent if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total_bytes: Option<u64>,
+    /// Average rate.
+    pub bytes_per_second: u64,
 }
 
 /// The state of an operation.

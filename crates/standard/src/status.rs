@@ -85,6 +85,9 @@ pub struct MemberStatus {
     /// The latest progress report of a backup or restore, which may have ended since. Since 0.13.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<crate::backup::TransferReport>,
+    /// The data that a running verb, such as `clone`, has written to the volumes. Since 0.13.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loading: Option<crate::operation::Throughput>,
     /// Status of the replication link, if one is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub link: Option<crate::link::LinkReport>,

@@ -215,7 +215,7 @@ spec:
                     members:
                       description: Number of members (replicas) of the component. Only optional components accept 0.
                       format: int32
-                      maximum: 99.0
+                      maximum: 999.0
                       minimum: 0.0
                       nullable: true
                       type: integer
@@ -551,7 +551,7 @@ spec:
               members:
                 description: Number of members (replicas) of every component that the engine requires. The database image defines the default and the allowed values.
                 format: int32
-                maximum: 99.0
+                maximum: 999.0
                 minimum: 1.0
                 nullable: true
                 type: integer

@@ -5,7 +5,7 @@ components:
   - name: data
     # Every member accepts requests and forwards them to the Raft leader.
     leader: none
-    members: {min: 1, default: 3, max: 7, odd: true}
+    members: {min: 1, default: 3, odd: true}
     minimumMemoryBytes: 167772160
 elections: engine
 durability: [{level: Quorum, confirms: flushed}]

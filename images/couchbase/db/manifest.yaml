@@ -3,7 +3,7 @@ engine: couchbase
 version: 7.6.13
 # Every member runs all services and votes.
 components:
-  - {name: data, leader: none, members: {min: 1, default: 3, max: 30},
+  - {name: data, leader: none, members: {min: 1, default: 3},
      minimumMemoryBytes: 2684354560}
 elections: engine
 # Voters are the copies of a document: three, or as many as there are members.

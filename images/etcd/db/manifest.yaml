@@ -4,7 +4,7 @@ version: 3.6.17
 components:
   - name: data
     leader: one
-    members: {min: 1, default: 3, max: 7, odd: true}
+    members: {min: 1, default: 3, odd: true}
     minimumMemoryBytes: 134217728
 elections: engine
 durability: [{level: Quorum, confirms: flushed}]

@@ -4,7 +4,7 @@ engine: postgresql
 version: "18" # The build writes the exact version.
 components:
   - {name: data, leader: one, members: {min: 1, default: 3, max: 9}, minimumMemoryBytes: 134217728}
-  - {name: pooler, stateless: true, dependsOn: [data], members: {min: 0, default: 0, max: 9},
+  - {name: pooler, stateless: true, dependsOn: [data], members: {min: 0, default: 0},
      minimumMemoryBytes: 134217728, proxy: {bindingKeys: [host, uri, jdbc-url]}}
 elections: agent
 membership: {relocatable: true}
@@ -114,7 +114,7 @@ verbs:
   maintain: {timeoutSeconds: 86400} # VACUUM cannot be resumed
   can-disrupt: {runsOn: leader}
   acks: {timeoutSeconds: 120} # the first rule waits for a checkpoint
-  clone: {timeoutSeconds: 86400} # pg_basebackup cannot be resumed
+  clone: {timeoutSeconds: 3600} # The source runs a checkpoint before it sends data.
   rotate-log: {timeoutSeconds: 45} # competes with queries for CPU time
   link-status: {timeoutSeconds: 120} # may download one WAL segment (ADR 46)
   pre-stop: {timeoutSeconds: 60}

@@ -2,7 +2,7 @@ standard: "0.13"
 engine: rabbitmq
 version: 4.2.5
 components:
-  - {name: data, leader: none, members: {min: 1, default: 3, max: 9, odd: true},
+  - {name: data, leader: none, members: {min: 1, default: 3, odd: true},
      minimumMemoryBytes: 536870912}
 # Describes the default queue type, classic, which has one replica. Quorum queues guarantee more.
 durability: [{level: Async, confirms: received}]

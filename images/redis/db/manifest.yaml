@@ -4,7 +4,7 @@ standard: "0.13"
 engine: redis
 version: 8.8.0
 components:
-  - {name: data, leader: one, members: {min: 1, default: 3, max: 7}, minimumMemoryBytes: 67108864}
+  - {name: data, leader: one, members: {min: 1, default: 3}, minimumMemoryBytes: 67108864}
 elections: agent
 membership: {relocatable: true}
 durability: [{level: Async, confirms: received}]

@@ -3,7 +3,7 @@ engine: zookeeper
 version: 3.9.6
 # Every voter that follows the elected leader serves reads and writes.
 components:
-  - {name: data, leader: none, members: {min: 1, default: 3, max: 9, odd: true},
+  - {name: data, leader: none, members: {min: 1, default: 3, max: 253, odd: true},
      minimumMemoryBytes: 201326592}
 elections: engine
 durability: [{level: Quorum, confirms: flushed}]

@@ -432,6 +432,7 @@ fn load_state(
         log: None,
         archive: None,
         transfer: None,
+        loading: None,
         led_until: None,
         log_tail: None,
         leads: false,

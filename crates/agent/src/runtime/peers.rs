@@ -15,7 +15,7 @@ use backlot_standard::layout::names;
 use backlot_standard::request::Member;
 use bytes::Bytes;
 use futures::future::select_ok;
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -167,16 +167,31 @@ impl Link {
 
 /// Whether the member's agent answers a GET request for `path` with success.
 pub async fn confirms(runtime: &Runtime, member: &Member, path: &str) -> bool {
+    fetch(runtime, member, path, 3 * TIMEOUT).await.is_some()
+}
+
+/// Returns the short response of the member's agent to a GET request for `path`, if it succeeds
+/// within `limit`.
+pub async fn fetch(
+    runtime: &Runtime,
+    member: &Member,
+    path: &str,
+    limit: Duration,
+) -> Option<Bytes> {
     let ask = async {
         let request = Request::get(path)
             .header(hyper::header::HOST, "member")
             .body(Full::default())
             .ok()?;
         let mut connection = connect(runtime, member, None).await.ok()?;
-        connection.send_request(request).await.ok()
+        let response = connection.send_request(request).await.ok()?;
+        let body = response
+            .status()
+            .is_success()
+            .then(|| response.into_body())?;
+        Some(Limited::new(body, 1024).collect().await.ok()?.to_bytes())
     };
-    let answer = tokio::time::timeout(3 * TIMEOUT, ask).await;
-    matches!(answer, Ok(Some(answer)) if answer.status().is_success())
+    tokio::time::timeout(limit, ask).await.ok().flatten()
 }
 
 /// Connects to the first address that authenticates as the member: the one that it reported, the

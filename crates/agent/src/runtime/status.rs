@@ -123,6 +123,7 @@ impl Runtime {
             log: state.log,
             archive: state.log.and(state.archive.clone()),
             transfer: state.transfer,
+            loading: state.loading,
             link: state.link_report(),
             import: state.import.clone().map(Box::new),
             blocked: state

@@ -13,6 +13,7 @@ mod monitor;
 mod mover;
 mod namespaces;
 mod polls;
+mod progress;
 mod resource_usage;
 mod security;
 mod settings;

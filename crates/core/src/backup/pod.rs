@@ -130,6 +130,11 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
             mount["mountPath"] = json!(format!("{}/{}", job::CLAIM, cluster.directory()));
         }
         mounts.push(mount);
+        if let Task::Restore(cluster, _) = task {
+            let leases = format!("{}/{}", cluster.repository, job::LEASES);
+            let path = format!("{}/{leases}", job::CLAIM);
+            mounts.push(json!({"name": "store", "mountPath": path, "subPath": leases}));
+        }
     }
     let container = json!({
         "image": image,

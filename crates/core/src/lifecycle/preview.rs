@@ -405,6 +405,12 @@ fn changes(before: &Desired, desired: &Desired) -> Vec<String> {
         };
         let mut found =
             revision::differences(&revision::of(before, from), &revision::of(desired, to));
+        let placement = revision::placement_differences(&from.placement, &to.placement);
+        let is_own = |it: &DesiredComponent| it.members > 0 && it.placement != to.placement;
+        if desired.components.iter().any(is_own) {
+            let changes = found.iter_mut().filter(|it| placement.contains(it));
+            changes.for_each(|it| *it = of_component(it));
+        }
         found.extend(differ(
             &of_component("members"),
             from.members.to_string(),

@@ -1,6 +1,8 @@
-//! Computes and describes the progress of backups, restores and imports.
+//! Computes and describes the progress of backups, restores, imports and moves of data.
 
 use backlot_api::progress::Progress;
+use backlot_standard::operation::Throughput;
+use backlot_standard::status::MemberStatus;
 use jiff::SignedDuration;
 
 use super::quantity::format_approximate;
@@ -34,4 +36,15 @@ pub(crate) fn describe(progress: &Progress) -> String {
         (progress.remaining_seconds).map(|left| format!(", {:#} left", time(left))),
     ];
     parts.into_iter().flatten().collect()
+}
+
+/// Like [`describe`], for an agent's measurement.
+pub(crate) fn describe_throughput(measured: Throughput) -> String {
+    let rate = Some(measured.bytes_per_second);
+    describe(&estimate(measured.done_bytes, measured.total_bytes, rate))
+}
+
+/// Returns a text such as `copied 1.0Gi at 50Mi/s` while a verb fills the member's volumes.
+pub(crate) fn describe_loading(member: Option<&MemberStatus>) -> Option<String> {
+    Some(format!("copied {}", describe_throughput(member?.loading?)))
 }

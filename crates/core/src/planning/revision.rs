@@ -187,7 +187,8 @@ fn show_cpu(millis: u64) -> String {
     }
 }
 
-fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {
+/// Describes each field that differs between two placements.
+pub(crate) fn placement_differences(from: &Placement, to: &Placement) -> Vec<String> {
     let Placement {
         node_selector,
         tolerations,

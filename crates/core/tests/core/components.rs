@@ -282,6 +282,27 @@ fn a_component_overrides_only_the_placement_fields_that_it_sets() {
 }
 
 #[test]
+fn a_component_has_its_own_spread_priority_and_scheduler() {
+    let mut world = World::ready(Shape::Parts, with_pools(json!({})));
+    let placement = json!({"spread": "Nodes", "priorityClassName": "high", "schedulerName": "own"});
+    world.edit(json!({"components": with_pools(json!({"placement": placement}))["components"]}));
+    let changes = world.preview().changes;
+    assert!(
+        changes.concat().contains("changed spread of keeper"),
+        "{changes:?}"
+    );
+    assert_eq!(world.settle().activities, []);
+    let fields = |member| {
+        let pod = &json!(world.objects.pod(member))["spec"];
+        let zones = &pod["topologySpreadConstraints"][0]["whenUnsatisfiable"];
+        let is_strict = zones == "DoNotSchedule";
+        json!([pod["priorityClassName"], pod["schedulerName"], is_strict])
+    };
+    assert_eq!(fields("orders-keeper-0"), json!(["high", "own", false]));
+    assert_eq!(fields("orders-0"), json!([null, null, true]));
+}
+
+#[test]
 fn a_new_storage_class_moves_only_the_components_that_use_it() {
     let class = |name: &str| json!({"storage": {"storageClassName": name}});
     let mut world = World::ready(Shape::Parts, with_pools(class("large")));
@@ -315,4 +336,22 @@ fn an_overridden_field_of_the_spec_does_not_affect_the_component() {
     assert_eq!(names(&world), before);
     world.stopped.sort();
     assert_eq!(world.stopped, ["orders-0", "orders-1", "orders-2"]);
+}
+
+#[test]
+fn an_image_can_add_a_component_but_cannot_remove_one_that_has_members() {
+    let with_tier = Shape::Parts.image();
+    let mut without_tier = Shape::Parts.image();
+    without_tier.manifest.components.pop();
+    without_tier.pinned = "registry.example/acme@sha256:01".into();
+    let mut world = World::of(without_tier.clone(), json!({"members": 3}));
+    world.settle();
+    world.publish(with_tier);
+    assert_eq!(world.refusals(), [""; 0]);
+    world.settle();
+    world.edit(json!({"components": [{"name": "front", "members": 1}]}));
+    assert_eq!(world.settle().activities, []);
+    world.publish(without_tier);
+    let activities = format!("{:?}", world.settle().activities);
+    assert!(activities.contains("different volumes"), "{activities}");
 }

@@ -56,6 +56,19 @@ fn a_mover_gets_the_credentials_of_its_store_or_namespace_and_never_the_password
 }
 
 #[test]
+fn a_restore_can_write_only_its_lease_to_a_claim() {
+    let cluster = json!({
+        "namespace": "test", "uid": "1", "name": "copy", "repository": "shop/orders", "members": [],
+    });
+    let task = Task::Restore(read(cluster), Box::default());
+    let pod = pod(json!({"claimName": "store"}), "test", Work::Task(task));
+    let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array();
+    let writable = mounts.unwrap().iter().filter(|it| it["readOnly"] != true);
+    let paths: Vec<_> = writable.map(|it| &it["subPath"]).collect();
+    assert_eq!(paths, ["shop/orders/restores"]);
+}
+
+#[test]
 fn the_chart_limits_masking_pods_to_members_and_dns() {
     let template = include_str!("../../../../deploy/chart/templates/network.yaml");
     let document = template

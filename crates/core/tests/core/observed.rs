@@ -175,6 +175,7 @@ impl Member {
             log: None,
             archive: None,
             transfer: None,
+            loading: None,
             link: None,
             import: None,
             nearly_full: BTreeMap::new(),

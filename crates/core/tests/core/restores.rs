@@ -305,6 +305,23 @@ fn a_running_restore_needs_room_for_each_members_share_of_the_replicas() {
 }
 
 #[test]
+fn storage_tiers_count_towards_the_room_for_a_restore() {
+    let tier = json!({"name": "front", "members": 1, "storage": {"size": "9Gi"}});
+    let voters = json!({"name": "keeper", "members": 1, "storage": {"size": "100Gi"}});
+    let spec = json!({
+        "members": 1, "storage": {"size": "1Gi"}, "components": [tier, voters], "restoreFrom": from(),
+    });
+    let mut fixture = Fixture::of(Shape::Parts, json!({"restorePhase": "running"}), spec);
+    fixture.world.settle();
+    fixture.settle();
+    let Some(Task::Restore(cluster, choice)) = fixture.task() else {
+        panic!("{}", fixture.world.condition("Ready"));
+    };
+    assert_eq!((cluster.members.len(), choice.spread_over), (3, Some(2)));
+    assert_eq!(choice.max_bytes, Some((5 << 30) / 10 * 9));
+}
+
+#[test]
 fn one_member_cannot_declare_a_running_restore_loaded() {
     let spec = json!({"members": 3, "restoreFrom": from()});
     let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);

@@ -1,9 +1,13 @@
 //! Scale-up. Members start and join as the manifest allows, and a stuck scale-up can be reverted.
 
+use backlot_core::database::reconcile;
+use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::Observed;
 use backlot_standard::manifest::StartOrder;
+use backlot_standard::operation::{OperationState, Throughput};
 use serde_json::json;
 
-use crate::world::{Shape, World};
+use crate::world::{Shape, World, from};
 
 #[test]
 fn no_join_starts_while_another_may_be_running() {
@@ -132,4 +136,51 @@ fn new_member_gets_the_highest_ordinal_with_serial_startup() {
         world.records(),
         format!("{left}:joined {}:joined {}:joined", left + 1, left + 2)
     );
+}
+
+#[test]
+fn ordinals_above_nine_are_ordered_as_numbers() {
+    for shape in [Shape::Elected, Shape::Leaderless] {
+        let mut image = shape.image();
+        image.manifest.components[0].members.max = 999;
+        let mut world = World::of(image, json!({"members": 12, "deletionPolicy": "Delete"}));
+        assert_eq!(world.settle().activities, []);
+        world.edit(json!({"members": 10}));
+        assert_eq!(world.settle().activities, []);
+        let ordinals = world.members().into_iter().map(|it| it.ordinal);
+        assert!(ordinals.eq(0..10), "{}", world.records());
+    }
+}
+
+#[test]
+fn the_status_shows_the_progress_of_a_clone_and_of_a_rebalance() {
+    let throughput = Throughput {
+        done_bytes: 1 << 30,
+        total_bytes: Some(3 << 30),
+        bytes_per_second: 32 << 20,
+    };
+    let expected = "1.0Gi of 3.0Gi at 32Mi/s, 1m 4s left";
+    let mut world = World::ready(Shape::Leaderless, json!({"members": 1}));
+    world.edit(json!({"members": 2}));
+    let mut messages = vec![];
+    for _ in 0..40 {
+        let mut snapshot = world.snapshot();
+        for agent in snapshot.agents.values_mut() {
+            let Observed::Known(status) = agent else {
+                continue;
+            };
+            status.loading = Some(throughput);
+            for report in &mut status.operations {
+                (report.state, report.throughput) = (OperationState::Running, Some(throughput));
+                report.result.progress = from(json!({"fraction": 0.1}));
+            }
+        }
+        let plan = reconcile::plan(&snapshot, &validate::validate(&snapshot));
+        messages.extend(plan.activities.into_iter().map(|it| it.message));
+        world.step();
+    }
+    for start in ["waiting for orders-1 (copied ", "rebalancing data ("] {
+        let text = format!("{start}{expected})");
+        assert!(messages.iter().any(|it| it.contains(&text)), "{messages:?}");
+    }
 }

@@ -43,6 +43,7 @@ impl State {
         }
         let member = agent.member.clone();
         let report = OperationReport {
+            throughput: None,
             id: request.id.clone(),
             state: OperationState::Running,
             attempts: 0,
@@ -164,7 +165,7 @@ impl State {
         let calls = Calls {
             attempts,
             unknowns: attempts,
-            long: Some(0),
+            is_stalled: Some(false),
         };
         let again = matches!(
             operation::classify_exit(outcome.0, None, calls),

@@ -151,6 +151,7 @@ impl State {
             log: None,
             archive: None,
             transfer: None,
+            loading: None,
             nearly_full: BTreeMap::new(),
             warnings: vec![],
             full_at_bytes: BTreeMap::new(),

@@ -24,6 +24,7 @@ use crate::runtime::api::tls::{self, Peer};
 use crate::runtime::peers::{self, Envelope};
 use crate::runtime::state::State;
 use crate::runtime::tasks::{hangs, operations};
+use crate::runtime::verb::growth;
 use crate::runtime::view::{self, VerifiedView};
 use crate::runtime::{Runtime, disk, image};
 
@@ -54,7 +55,9 @@ pub async fn answer(
     let is_allowed = match &peer {
         Peer::Operator => true,
         Peer::Mover => return mover::answer(runtime, request).await,
-        Peer::Member(_) => ["/v1/view", peers::PATH, hangs::PATH].contains(&path.as_str()),
+        Peer::Member(_) => {
+            ["/v1/view", peers::PATH, hangs::PATH, growth::PATH].contains(&path.as_str())
+        }
         Peer::Anonymous => false,
     };
     if !is_allowed {
@@ -75,6 +78,7 @@ pub async fn answer(
             text(StatusCode::OK, "")
         }
         (&Method::GET, hangs::PATH) => text(StatusCode::SERVICE_UNAVAILABLE, ""),
+        (&Method::GET, growth::PATH) => json(StatusCode::OK, &runtime.data_size().await),
         (&Method::GET, "/metrics") => text(StatusCode::OK, &runtime.metrics()),
         (&Method::GET, path) => match path.strip_prefix("/v1/operations/") {
             Some(id) => get_operation(&runtime, id),

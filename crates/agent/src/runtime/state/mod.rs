@@ -91,6 +91,8 @@ pub struct State {
     pub archive: Option<backlot_standard::backup::ArchiveReport>,
     /// The latest progress report of a mover.
     pub transfer: Option<backlot_standard::backup::TransferReport>,
+    /// The data that a running verb has written to the volumes.
+    pub loading: Option<backlot_standard::operation::Throughput>,
     /// When the container began to terminate, in Unix seconds. Set only if this member was the
     /// leader at that time.
     pub led_until: Option<i64>,

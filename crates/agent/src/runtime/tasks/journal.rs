@@ -41,10 +41,10 @@ pub struct Entry {
     /// the operation's verb.
     #[serde(default)]
     pub handle: Option<String>,
-    /// When the operation was accepted, in Unix seconds.
+    /// The progress that the verb has reported.
     #[serde(default)]
-    pub since: i64,
-    /// Number of verb calls whose outcome is unknown.
+    pub tracker: backlot_member::progress::Tracker,
+    /// Number of verb calls with an unknown outcome since the last progress.
     #[serde(default)]
     pub unknowns: u32,
     /// The container run in which the operation was accepted.
@@ -229,9 +229,10 @@ mod tests {
                 attempts: 1,
                 exit: None,
                 result: backlot_standard::result::VerbResult::default(),
+                throughput: None,
             },
             handle: None,
-            since: 0,
+            tracker: backlot_member::progress::Tracker::default(),
             unknowns: 0,
             boot_id: String::new(),
             starts: 0,

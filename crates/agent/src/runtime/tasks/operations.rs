@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use backlot_member::lifecycle::Order;
 use backlot_member::operation::{self, Calls, Refusal, Verdict};
+use backlot_member::progress::Tracker;
 use backlot_member::volume::Volume;
 use backlot_standard::operation::{
     OperationAction, OperationReport, OperationRequest, OperationState,
@@ -59,6 +60,7 @@ pub async fn accept(
         attempts,
         exit: None,
         result: VerbResult::default(),
+        throughput: None,
     };
     if let Some(outcome) = requests::answer(runtime, &request).await {
         return Ok(synchronous_report(report, outcome));
@@ -76,7 +78,7 @@ pub async fn accept(
         request,
         report: report.clone(),
         handle: None,
-        since: log::unix_seconds(),
+        tracker: Tracker::default(),
         unknowns: 0,
         boot_id: runtime.hello.boot_id.clone(),
         starts: runtime.state.borrow().engine.starts,
@@ -349,10 +351,15 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, bootstrapping: bool) -> Ve
     if outcome.exit == Exit::Unknown {
         entry.unknowns += 1;
     }
+    let now = log::unix_seconds();
+    if entry.tracker.record(outcome.result.progress.as_ref(), now) {
+        entry.unknowns = 0;
+    }
+    let stalled_seconds = entry.tracker.stalled_seconds(now);
     let calls = Calls {
         attempts: entry.report.attempts,
         unknowns: entry.unknowns,
-        long: long.then(|| log::unix_seconds() - entry.since),
+        is_stalled: long.then_some(stalled_seconds.is_some()),
     };
     let verdict = operation::classify_exit(outcome.exit, outcome.result.retry.as_ref(), calls);
     let Outcome {
@@ -371,6 +378,15 @@ pub async fn attempt(runtime: &Rc<Runtime>, id: &str, bootstrapping: bool) -> Ve
     };
     entry.report.exit = Some(exit);
     entry.report.result = result;
+    entry.report.throughput = entry.tracker.throughput();
+    if let (Exit::Pending, Verdict::Failed, Some(seconds)) = (exit, verdict, stalled_seconds) {
+        let message = format!(
+            "`{}` has made no progress for {} minutes",
+            verb.name(),
+            seconds / 60
+        );
+        fail(&mut entry.report, exit, "Stalled", message);
+    }
     record_outcome(runtime, entry).await;
     verdict
 }

@@ -19,7 +19,7 @@ use crate::args::Stream;
 use crate::log::{self, Level};
 use crate::runtime::verb::directory::{CallDirectory, Outcome};
 use crate::runtime::verb::request::{self, Call, RequestContext};
-use crate::runtime::verb::secrets;
+use crate::runtime::verb::{growth, secrets};
 use crate::runtime::{Runtime, base_env};
 
 /// How long after a verb's timeout the agent stops waiting for it, even if its process still
@@ -203,7 +203,9 @@ impl Runtime {
         data: Option<DataPipe<'_>>,
     ) -> Outcome {
         let deadline = Duration::from_secs(u64::from(rule.timeout_seconds));
-        let activity = data.as_ref().map(|it| it.activity);
+        let grown = Notify::new();
+        let is_observed = growth::fills_volumes(verb);
+        let activity = (data.as_ref().map(|it| it.activity)).or(is_observed.then_some(&grown));
         let (stream, pipe) = data.map(|it| (it.direction, it.pipe)).unzip();
         let spawned = tokio::process::Command::new("/proc/self/exe")
             .args(directory.arguments(&self.settings.paths, verb, rule, self.lock()))
@@ -221,16 +223,22 @@ impl Runtime {
         };
         // Closing this pipe kills the verb and its descendants. A runtime crash closes it too.
         let mut control = child.stdin.take();
-        let mut cancelled = std::pin::pin!(self.lanes.cancelled(rule.lane));
-        let in_time = loop {
-            tokio::select! {
-                waited = tokio::time::timeout(deadline + GRACE, child.wait()) => break waited.is_ok(),
-                () = restart_timeout(activity, control.as_mut()) => {}
-                () = &mut cancelled => {
-                    drop(control);
-                    break tokio::time::timeout(GRACE, child.wait()).await.is_ok();
+        let mut cancelled = Box::pin(self.lanes.cancelled(rule.lane));
+        let supervised = async move {
+            loop {
+                tokio::select! {
+                    waited = tokio::time::timeout(deadline + GRACE, child.wait()) => break waited.is_ok(),
+                    () = restart_timeout(activity, control.as_mut()) => {}
+                    () = &mut cancelled => {
+                        drop(control);
+                        break tokio::time::timeout(GRACE, child.wait()).await.is_ok();
+                    }
                 }
             }
+        };
+        let in_time = tokio::select! {
+            in_time = supervised => in_time,
+            () = self.observe_growth(verb, deadline, &grown), if is_observed => false,
         };
         if !in_time {
             return Outcome::failed(

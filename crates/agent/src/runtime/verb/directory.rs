@@ -259,6 +259,8 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
             let transfers = [Verb::Backup, Verb::Restore].map(Verb::name);
             let detail = if transfers.contains(&verb) {
                 " without transferring data"
+            } else if Verb::from_name(verb).is_some_and(super::growth::fills_volumes) {
+                " without writing data"
             } else {
                 ""
             };

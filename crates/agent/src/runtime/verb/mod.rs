@@ -3,6 +3,7 @@
 
 pub mod call;
 pub mod directory;
+pub mod growth;
 pub mod lanes;
 pub mod request;
 pub mod secrets;

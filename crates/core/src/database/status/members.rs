@@ -9,8 +9,8 @@ use backlot_standard::result::Role;
 use backlot_standard::status::{EngineExit, EnginePhase, MemberStatus};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::model::pods;
 use crate::model::snapshot::{Observed, Snapshot};
+use crate::model::{pods, progress};
 use crate::planning::cluster;
 
 /// Member counts and health across all groups.
@@ -142,6 +142,7 @@ fn describe(snapshot: &Snapshot, member: &str) -> String {
             let state = format!("{:?}", status.engine.phase).to_lowercase();
             let why = blocked
                 .or(crash)
+                .or_else(|| progress::describe_loading(Some(status)))
                 .or(health.filter(|text| !text.is_empty()))
                 .unwrap_or(state);
             format!("{member} ({why})")

@@ -18,6 +18,7 @@ use super::{Progress, failure_message, zones};
 use crate::lifecycle::adoption::has_older_volume;
 use crate::lifecycle::objects;
 use crate::model::names;
+use crate::model::progress;
 use crate::model::reason::{Activity, creating, stuck, working};
 use crate::planning::cluster::Group;
 use crate::planning::plan::{Event, Plan};
@@ -244,9 +245,13 @@ fn run_bootstrap(
     if let Some(restore) = awaited_restore(group, status) {
         return restore;
     }
+    let loading = progress::describe_loading(Some(status)).map(|it| format!(" ({it})"));
     let bootstrapping = working(
         Reason::Bootstrapping,
-        format!("{name} is bootstrapping {title}"),
+        format!(
+            "{name} is bootstrapping {title}{}",
+            loading.unwrap_or_default()
+        ),
     );
     if !is_recorded_on_secret(group, bootstrap_member) {
         // The record on the Secret must be written first: like the data, it outlives the Database.

@@ -11,9 +11,9 @@ use backlot_standard::status::MemberStatus;
 use backlot_standard::verb::Verb;
 
 use super::{Progress, failure_message, progress_suffix, zones};
-use crate::model::pods;
 use crate::model::reason::{stuck, working};
 use crate::model::snapshot::Observed;
+use crate::model::{pods, progress};
 use crate::planning::cluster::{self, Group};
 use crate::planning::plan::{Event, Plan};
 
@@ -29,7 +29,11 @@ pub(super) fn join(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
     let pending: Vec<_> = next.members.iter().filter(is_pending).collect();
     let is_joining = next.changes.iter().any(|change| is_under_way(next, change));
     if !pending.is_empty() && !is_joining {
-        let names: Vec<_> = pending.iter().map(|member| member.name.as_str()).collect();
+        let describe = |name: &String| match progress::describe_loading(group.status(name)) {
+            Some(loading) => format!("{name} ({loading})"),
+            None => name.clone(),
+        };
+        let names: Vec<_> = pending.iter().map(|it| describe(&it.name)).collect();
         plan.activities.push(working(
             Reason::WaitingForMembers,
             format!(

@@ -135,6 +135,10 @@ pub(crate) fn progress_suffix(report: Option<&OperationReport>) -> String {
         } else {
             format!(", {}", progress.note)
         };
-        format!(" ({:.0} %{note})", progress.fraction * 100.0)
+        let amount = match report.and_then(|report| report.throughput) {
+            Some(measured) => crate::model::progress::describe_throughput(measured),
+            None => format!("{:.0} %", progress.fraction * 100.0),
+        };
+        format!(" ({amount}{note})")
     })
 }

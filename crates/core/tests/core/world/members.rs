@@ -294,6 +294,7 @@ impl World {
         self.check_operation(member, request);
         self.delivered.push(format!("{member} {}", request.id));
         let report = OperationReport {
+            throughput: None,
             id: request.id.clone(),
             state: OperationState::Running,
             attempts: 1,
@@ -515,6 +516,7 @@ impl World {
             log: None,
             archive: None,
             transfer: None,
+            loading: None,
             link: self.link(name),
             nearly_full: full.iter().map(|it| ("data".into(), it.0)).collect(),
             warnings: agent.warnings.clone(),
