@@ -31,13 +31,16 @@ pub struct Part {
     pub bytes: u64,
 }
 
-/// The results of the streams of one upload, by file name. After one stream fails, the others are
+/// Streams by file name, with their result once they have ended.
+type Parts = BTreeMap<String, Option<Part>>;
+
+/// The results of the streams of one upload. After one stream fails, the others are
 /// no longer read.
 #[derive(Clone)]
-pub(crate) struct StreamResults(Arc<Mutex<Result<BTreeMap<String, Option<Part>>>>>);
+pub(crate) struct StreamResults(Arc<Mutex<Result<Parts>>>);
 
 impl StreamResults {
-    fn lock(&self) -> MutexGuard<'_, Result<BTreeMap<String, Option<Part>>>> {
+    fn lock(&self) -> MutexGuard<'_, Result<Parts>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -179,7 +179,9 @@ fn load_truncated(source: &Source<'_>, members: &[Arc<dyn Member>], params: &Val
         }
         drop(sender);
         let _first_failure = results.iter().find(Result::is_err);
-        cancels.iter().for_each(|cancel| cancel());
+        for cancel in &cancels {
+            cancel();
+        }
     });
     ensure!(
         was_cut.load(Ordering::Relaxed),

@@ -66,7 +66,7 @@ pub fn on_all<T: Send>(
         let threads: Vec<_> = (members.iter())
             .map(|member| scope.spawn(move || work(&**member)))
             .collect();
-        let results = threads.into_iter().map(|thread| thread.join());
+        let results = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
         results
             .map(|it| it.unwrap_or_else(|_| Err(anyhow!("a call to a member panicked"))))
             .collect()
