@@ -2,11 +2,16 @@ standard: "0.13"
 engine: elasticsearch
 version: 8.19.21
 # The leader is the elected master. Data nodes are master-eligible if `master` has no members.
+# `data` is the hot tier if `warm` or `cold` has members.
 components:
   - {name: master, minimumMemoryBytes: 603979776, ids: {min: 1001, max: 1999},
      members: {min: 0, default: 0, max: 5, odd: true}}
   - {name: data, minimumMemoryBytes: 603979776, ids: {min: 1, max: 999}, joins: master,
-     members: {min: 1, default: 3, max: 9}}
+     members: {min: 1, default: 3, max: 999}}
+  - {name: warm, minimumMemoryBytes: 603979776, ids: {min: 2001, max: 2999}, joins: data,
+     members: {min: 0, default: 0, max: 999}}
+  - {name: cold, minimumMemoryBytes: 603979776, ids: {min: 3001, max: 3999}, joins: data,
+     members: {min: 0, default: 0, max: 999}}
 elections: engine
 # A write is flushed to every in-sync copy of its shard. Quorum also requires two active copies, so
 # the server then rejects number_of_replicas: 0.
@@ -65,7 +70,7 @@ upgrade:
     - from: "8.18"
       pointOfNoReturn: firstMember
       why: The new version upgrades the data directory at startup. Older versions cannot open it.
-  order: [data, master]
+  order: [cold, warm, data, master]
   forbids: [membership]  # shards do not move from a newer member to an older one
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
@@ -73,9 +78,13 @@ security: {uid: 10001, scratch: [/tmp]}  # the server attaches its security agen
 poll: {seconds: 20} # Each poll starts Python and opens TLS connections.
 backup:
   methods:
-    - {name: documents, consistency: perShard, containsSecrets: false,
-       excludes: "data streams, system indices, unreadable indices and lifecycle policies"}
-verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
+    - {name: snapshot, scope: files, consistency: perShard, containsSecrets: false,
+       excludes: "system indices other than synonym sets, and cluster settings"}
+  restorePhase: running
+verbs:
+  found: {engine: running}
+  backup: {timeoutSeconds: 1800}
+  restore: {engine: running, timeoutSeconds: 1800}
 import: {modes: [Offline], options: [assumeUnrestrictedUser]}
 links:
   instead:

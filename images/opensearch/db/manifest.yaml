@@ -1,7 +1,17 @@
 standard: "0.13"
 engine: opensearch
 version: 2.19.4
-components: [{name: data, minimumMemoryBytes: 671088640, members: {min: 1, default: 3, max: 9}}]
+# The leader is the elected cluster manager. Data nodes are eligible if `manager` has no members.
+# `data` is the hot tier if `warm` or `cold` has members.
+components:
+  - {name: manager, minimumMemoryBytes: 671088640, ids: {min: 1001, max: 1999},
+     members: {min: 0, default: 0, max: 5, odd: true}}
+  - {name: data, minimumMemoryBytes: 671088640, ids: {min: 1, max: 999}, joins: manager,
+     members: {min: 1, default: 3, max: 999}}
+  - {name: warm, minimumMemoryBytes: 671088640, ids: {min: 2001, max: 2999}, joins: data,
+     members: {min: 0, default: 0, max: 999}}
+  - {name: cold, minimumMemoryBytes: 671088640, ids: {min: 3001, max: 3999}, joins: data,
+     members: {min: 0, default: 0, max: 999}}
 elections: engine
 # A write is flushed to every in-sync copy of its shard. Quorum also requires two active copies, so
 # the server then rejects number_of_replicas: 0.
@@ -24,6 +34,7 @@ secrets:
   [{name: app, rotation: cutover}, {name: admin, rotation: cutover}, {name: metrics}, {name: peer}]
 binding:
   type: opensearch
+  component: data
   port: client
   username: app
   passwordSecret: app
@@ -59,6 +70,7 @@ upgrade:
     - from: "2.11"
       pointOfNoReturn: firstMember
       why: The new version upgrades the data directory at startup. Older versions cannot open it.
+  order: [cold, warm, data, manager]
   forbids: [membership]  # shards do not move from a newer member to an older one
 startup: {maxSeconds: 900}
 stop: {sequence: [{signal: SIGTERM, seconds: 60}], okExitCodes: [143]}
@@ -66,9 +78,13 @@ security: {uid: 10001, scratch: [/tmp]}  # native libraries are unpacked there
 poll: {seconds: 20} # Each poll starts Python and opens TLS connections.
 backup:
   methods:
-    - {name: documents, consistency: perShard, containsSecrets: false,
-       excludes: "system indices, unreadable indices and lifecycle policies"}
-verbs: {found: {engine: running, timeoutSeconds: 300, long: true}}  # it loads a backup
+    - {name: snapshot, scope: files, consistency: perShard, containsSecrets: false,
+       excludes: "system indices, which include ISM policies, and cluster settings"}
+  restorePhase: running
+verbs:
+  found: {engine: running}
+  backup: {timeoutSeconds: 1800}
+  restore: {engine: running, timeoutSeconds: 1800}
 import: {modes: [Offline], options: [assumeUnrestrictedUser]}
 links:
   instead:
@@ -92,7 +108,8 @@ passThrough:
     cluster.name, "cluster.initial_*", "cluster.metadata.*",
     cluster.auto_shrink_voting_configuration,
     "discovery.seed_*", discovery.type, "discovery.zen.*", discovery.initial_state_timeout,
-    node.name, "node.id.*", node.roles, node.attr.zone, node.portsfile, "gateway.*",
+    node.name, "node.id.*", node.roles, node.attr.zone, node.attr.temp, node.portsfile,
+    "gateway.*", cluster.routing.allocation.exclude.temp,
     "cluster.routing.allocation.exclude._id", "cluster.routing.allocation.awareness.*",
     "resource.reload.*",
     node.master, node.data, node.ingest, node.remote_cluster_client, node.local_storage,

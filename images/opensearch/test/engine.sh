@@ -67,10 +67,4 @@ warns_about_binding() {
     jq -se "any(.[].result.warnings[]?; test(\"binding\")) == $expected"
 }
 
-test_engine_replicas() {
-  ./stuck-primaries "$@"
-  # The remaining tests need the current leader in $a.
-  for it; do
-    if (expect '.output.role == "leader"' "$it" role) 2> /dev/null; then a=$it; else b=$it; fi
-  done
-}
+test_engine_replicas() { ./stuck-primaries "$@"; }

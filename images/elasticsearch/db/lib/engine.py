@@ -1,5 +1,7 @@
 """Elasticsearch-specific values and hooks for the code in images/shared/search."""
 
+import os
+
 from sdk import env, members
 
 NAME = "elasticsearch"
@@ -20,22 +22,20 @@ HTTP_TLS_SETTINGS = {
     "xpack.security.http.ssl.keystore.path": "http.p12",
 }
 # Caches, and logs of the server's and Kibana's own activity. Backups skip them without a warning.
+# Synonym sets are backed up as a feature state instead.
 INTERNAL_INDICES = (
-    r"\.tasks|\.async-search|\.geoip_databases"
+    r"\.tasks|\.async-search|\.geoip_databases|\.synonyms-\d+"
     r"|\.ds-((ilm|\.slm|\.watcher)-history-\d+|\.kibana-event-log-ds"
     r"|\.logs-(deprecation\.elasticsearch|elasticsearch\.deprecation)-default)-[0-9.]{10}-\d+"
 )
-# Kibana creates such data streams, for example for value lists.
-UNFLAGGED_SYSTEM_INDICES = r"\.ds-\..*"
+UNFLAGGED_SYSTEM_INDICES = ()
+SNAPSHOT_OPTIONS = {"feature_states": ["synonyms"]}  # other features contain credentials or state
+REPOSITORY_SETTINGS = {}
 REFRESH_SEEDS = True  # all masters that a node knew at startup may have been replaced
-CAN_RESTORE_DATA_STREAMS = False
-PIT_PATH = "/_pit"
-PIT_OPTIONS = ""
-PIT_ID_KEY = "id"
-
-
-def close_pit_body(id):
-    return {PIT_ID_KEY: id}
+CAN_IMPORT_DATA_STREAMS = False
+TIER_PREFERENCE = "index.routing.allocation.include._tier_preference"
+DEFAULT_TIER_SETTINGS = {}  # the server gives every new index a tier
+OTHER_ROLES = "ingest,ml,remote_cluster_client,transform"
 
 
 def read_response(stream):
@@ -67,9 +67,41 @@ def reloads_certificates(_version):
     return True
 
 
+def tiers_of(index):
+    """Returns the components that an index's settings ask for, in order of preference."""
+    components = {"data_warm": "warm", "data_cold": "cold", "data_frozen": "cold"}
+    roles = (index.get(TIER_PREFERENCE) or "").replace(",", " ").split()
+    return [components.get(it, "data") for it in roles]
+
+
+def tier_settings(tier):
+    roles = {"data": "", "warm": "data_warm,", "cold": "data_cold,data_warm,"}
+    return {TIER_PREFERENCE: roles[tier] + "data_hot"}
+
+
+def has_tiers():
+    return any(it["component"] in ("warm", "cold") for it in members())
+
+
 def node_settings():
-    """Data nodes are master-eligible only if there are no dedicated masters."""
-    roles = {"master": "master"}
-    if members("master"):
-        roles["data"] = "data,ingest,ml,remote_cluster_client,transform"
-    return {"node.roles": roles.get(env["DB_SELF_COMPONENT"])}
+    """Data nodes are master-eligible only if there are no dedicated masters. Without other tiers,
+    they have the role `data`, which includes all tiers."""
+    component, has_masters = env["DB_SELF_COMPONENT"], bool(members("master"))
+    if component != "data":
+        return {"node.roles": "master" if component == "master" else f"data_{component},ingest"}
+    if not (has_masters or has_tiers()):
+        return {}
+    roles = "data_hot,data_content" if has_tiers() else "data"
+    return {"node.roles": f"{roles},{OTHER_ROLES}" + ("" if has_masters else ",master")}
+
+
+def pending_restart(config_file):
+    """Until it restarts, a data node that predates the other tiers also keeps their shards."""
+    if env["DB_SELF_COMPONENT"] != "data" or not has_tiers() or not os.path.exists(config_file):
+        return []
+    with open(config_file, encoding="utf-8") as file:
+        return [] if "data_hot,data_content" in file.read() else ["node.roles"]
+
+
+def settings_after_join():
+    return {}

@@ -1,5 +1,9 @@
 """OpenSearch-specific values and hooks for the code in images/shared/search."""
 
+import os
+
+from sdk import env, members, request
+
 NAME = "opensearch"
 HOME = "/usr/share/opensearch"
 PREFIX = "opensearch"  # of system properties and environment variables
@@ -29,17 +33,16 @@ INTERNAL_INDICES = (
     r"|\.opensearch-sap-log-types-config|top_queries-\d{4}\.\d\d\.\d\d-\d{5}"
 )
 # Not every version marks this as a system index. It contains the SQL plugin's data sources.
-UNFLAGGED_SYSTEM_INDICES = r"\.ql-datasources"
+UNFLAGGED_SYSTEM_INDICES = (".ql-datasources",)
+SNAPSHOT_OPTIONS = {}
+REPOSITORY_SETTINGS = {"shard_path_type": "FIXED"}  # blobs are in indices/ID/SHARD
 REFRESH_SEEDS = False
-CAN_RESTORE_DATA_STREAMS = True
-PIT_PATH = "/_search/point_in_time"
-# Read from primaries, because replicas can lag with segment replication.
-PIT_OPTIONS = "&preference=_primary&allow_partial_pit_creation=false"
-PIT_ID_KEY = "pit_id"
-
-
-def close_pit_body(id):
-    return {PIT_ID_KEY: [id]}
+CAN_IMPORT_DATA_STREAMS = True
+TEMPERATURES = {"data": "hot", "warm": "warm", "cold": "cold"}  # node.attr.temp by component
+REQUIRED_TIER, INCLUDED_TIERS = (
+    f"index.routing.allocation.{it}.temp" for it in ("require", "include")
+)
+DEFAULT_TIER_SETTINGS = {REQUIRED_TIER: "hot"}  # or new indices would use all tiers
 
 
 def read_response(stream):
@@ -66,6 +69,58 @@ def reloads_certificates(version):
     return version >= (2, 19)
 
 
+def tiers_of(index):
+    """Returns the components that an index's settings ask for."""
+    wanted = (index.get(REQUIRED_TIER) or index.get(INCLUDED_TIERS) or "").replace(",", " ").split()
+    return [component for component, it in TEMPERATURES.items() if it in wanted]
+
+
+def tier_settings(tier):
+    return {REQUIRED_TIER: TEMPERATURES[tier], INCLUDED_TIERS: None}
+
+
+def has_shards():
+    """A node with shards does not start without the role `data`."""
+    folders = os.scandir(f"{DATA}/indices") if os.path.exists(f"{DATA}/indices") else ()
+    return any(name.isdigit() for it in folders for name in os.listdir(it))
+
+
+def node_roles():
+    """No user can log in without the security index. The manager that bootstraps the cluster
+    therefore stores it until a data member joins, and drops the role at its next start."""
+    component = env["DB_SELF_COMPONENT"]
+    if component == "manager":
+        is_first = env["DB_FOUNDING"] == "true" or has_shards()
+        return "cluster_manager,data" if is_first else "cluster_manager"
+    if component == "data" and not members("manager"):
+        return None  # all default roles
+    return "data,ingest,remote_cluster_client"
+
+
 def node_settings():
-    # Otherwise a minority partition exposes writes that are later rolled back.
-    return {"cluster.no_cluster_manager_block": "write"}
+    return {
+        "node.roles": node_roles(),
+        "node.attr.temp": TEMPERATURES.get(env["DB_SELF_COMPONENT"], "none"),
+        # Otherwise a minority partition exposes writes that are later rolled back.
+        "cluster.no_cluster_manager_block": "write",
+    }
+
+
+def pending_restart(config_file):
+    """Zone awareness reserves copies for the zone of every node with the role `data`. The first
+    manager must drop it if no data member is in its zone."""
+    zone = env["DB_SELF_ZONE"]
+    if env["DB_SELF_COMPONENT"] != "manager" or not zone or not os.path.exists(config_file):
+        return []
+    with open(config_file, encoding="utf-8") as file:
+        if "cluster_manager,data" not in file.read() or node_roles() != "cluster_manager":
+            return []
+    zones = {it.get("zone") for it in request()["members"] if it["component"] != "manager"}
+    return [] if zone in zones else ["node.roles"]
+
+
+def settings_after_join():
+    """Moves the security index off the first manager, and keeps all other shards away from it."""
+    if env["DB_SELF_COMPONENT"] == "data" and members("manager"):
+        return {"cluster.routing.allocation.exclude.temp": "none"}
+    return {}

@@ -3,7 +3,7 @@
 import os
 import runpy
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
 from unittest.mock import Mock
 
 sys.path.insert(0, sys.argv[1])
@@ -14,7 +14,7 @@ sdk.request, sdk.run = lambda: {"members": []}, Mock()
 sdk.done = lambda output, blockers: sys.exit(output["allowed"])
 sys.modules["account_store"] = Mock()  # it needs packages that only the image has
 verbs = runpy.run_path(f"{sys.argv[1]}/cluster")["can_disrupt"].__globals__
-State, REPLICAS, WAIT = verbs["State"], verbs["REPLICAS"], verbs["WAIT"]
+from cluster_state import REPLICAS, WAIT, State
 
 
 def inactive(state="UNASSIGNED", **info):
@@ -27,7 +27,7 @@ def may_restart(members, replicas, active, reason="NODE_LEFT", primary=None, off
     are unassigned for `reason`. `primary` belongs to another shard."""
     state = State.__new__(State)
     state.members = {f"db-{it}": it for it in range(members)}
-    state.data_members = lambda: state.members
+    state.data_members, state.tier_sizes = lambda *_: state.members, Counter
     state.settings, state.template = {}, {"settings": {REPLICAS: str(members - 1)}}
     state.indices = {"logs": {"index.uuid": "logs", REPLICAS: str(replicas), WAIT: "1"}}
     state.nodes, state.call = range(members - offline), lambda _: defaultdict(int, health)

@@ -47,3 +47,11 @@ assert leave(moved, moved) == "done"
 assert leave(offline, offline) == "pending", "the leader has not located the shards yet"
 assert leave(moved, offline) == "pending", "the leader restarted during the call"
 assert leave(never_allocated, never_allocated) == "done", "an index without data blocks nothing"
+
+# The remaining bytes are the size of the member's shards, less what has been transferred.
+stats = {"indices": {"shards": {"logs": [{"0": {"store": {"size_in_bytes": 900}}}]}}}
+recoveries = [{"index": it, "shard": "0", "bytes_recovered": "200"} for it in ("logs", "other")]
+verbs["State"].call = Mock(side_effect=[{"nodes": {"node-2": stats}}, recoveries])
+verbs["pending"] = lambda _, remaining_bytes: sys.exit(remaining_bytes)
+moving = shard("RELOCATING", "node-2")
+assert leave(moving, moving) == 700

@@ -1,25 +1,45 @@
 """Tests replica counts through a restore and scaling, with a simulated server. Run by `extra`."""
 
 import os
-import runpy
 import sys
-from collections import defaultdict
-from unittest.mock import Mock
+from collections import Counter, defaultdict
 
 sys.path.insert(0, sys.argv[1])
 import sdk
 
-sdk.env = defaultdict(str, os.environ, DB_PLAN_TARGET="3", DB_DURABILITY="Quorum")
-sdk.request, sdk.run = lambda: {"members": []}, lambda *_, **__: None
-sys.modules["account_store"] = Mock()  # it needs packages that only the image has
-import backup
-from backup import REPLICAS, WAIT
+sdk.env = defaultdict(str, os.environ, DB_DURABILITY="Quorum")
+sdk.request = lambda: {"members": []}
+from cluster_state import AUTO_EXPAND, REPLICAS, WAIT, State
+from member import CHOSEN
+from restore_settings import SHARDS, SHARDS_PER_NODE, final_settings, initial_settings
 
 
-class Server(runpy.run_path(f"{sys.argv[1]}/cluster")["State"]):
+def restored(members, replicas, wait="1", default=False, is_quorum=False, **others):
+    settings = {REPLICAS: str(replicas), WAIT: wait, **others}
+    index = {"settings": settings, "defaultReplicas": default, "defaultWait": default}
+    result = settings | initial_settings(index, Counter(data=members), is_quorum)
+    return tuple(result[key] for key in (REPLICAS, WAIT, *others))
+
+
+assert restored(1, 2, "2", default=True, is_quorum=True) == ("0", "1")
+assert restored(5, 0, default=True, is_quorum=True) == ("2", "2")
+assert restored(3, 2, "2", default=True) == ("2", "1"), "the target's durability applies"
+assert restored(5, 0, is_quorum=True) == ("0", "1"), "a user's count is kept"
+assert restored(5, 4, "all") == ("4", "all")
+assert restored(2, 4, "3") == ("1", "2"), "every copy needs its own member"
+assert restored(2, 4, "3", **{AUTO_EXPAND: "2-all"}) == ("1", "2", "1-all")
+
+limited = {SHARDS: "4", REPLICAS: "1", SHARDS_PER_NODE: "2"}
+full = {"index.blocks.read_only_allow_delete": "true"}
+index = {"settings": limited | full, "defaultReplicas": False}
+assert final_settings(index, Counter(data=4)) == {SHARDS_PER_NODE: "2"}
+assert final_settings(index, Counter(data=3)) == {}
+
+
+class Server(State):
     def __init__(self):
         self.indices, self.settings, self.template, self.shards = {}, {}, {}, []
-        self.set_zone_awareness = lambda: False
+        self.set_zone_awareness, self.tier_sizes = lambda: False, Counter
 
     def call(self, path, method, body=None):
         name = path.split("/")[1]
@@ -28,8 +48,7 @@ class Server(runpy.run_path(f"{sys.argv[1]}/cluster")["State"]):
         elif name == "_template":
             self.template = body
         elif name in self.indices:
-            self.indices[name] |= {key: str(it) for key, it in (body or {}).items()}
-            return {name: {"settings": self.indices[name]}}
+            self.indices[name] |= {key: str(it) for key, it in body.items()}
 
     def scale(self, *sizes):
         for size in sizes:
@@ -39,12 +58,13 @@ class Server(runpy.run_path(f"{sys.argv[1]}/cluster")["State"]):
 
 
 server = Server()
-backup.call_json = lambda method, path, body=None: server.call(path, method, body)
-backup.source_default = lambda: "2"
+server.scale(3)
 for count in "0124":
-    server.indices[count] = {"index.uuid": count, **backup.SINGLE}
-    backup.restore_settings(count, {REPLICAS: count, WAIT: "1"})
+    server.indices[count] = {"index.uuid": count, REPLICAS: count, WAIT: "1"}
 assert server.scale(1) == [0, 1, 0, 4], "only the default follows the member count"
 assert server.scale(2, 3) == [0, 1, 2, 4]
 server.indices["new"] = {"index.uuid": "new", REPLICAS: "1", WAIT: "2"}
 assert server.scale(2, 3) == [0, 1, 2, 4, 1], "the default equalled a user's count for a while"
+server.indices["restored"] = {"index.uuid": "restored", REPLICAS: "2", WAIT: "2"}
+server.settings[CHOSEN + "restored"] = "2"
+assert server.scale(1)[-1] == 2, "a restore records a user's count that equals the default"

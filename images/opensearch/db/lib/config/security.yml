@@ -1,5 +1,7 @@
 plugins.security:
   allow_default_init_securityindex: true
+  # Otherwise no user can restore templates, pipelines and scripts. Only `admin` can use snapshots.
+  unsupported.restore.securityindex.enabled: true
   nodes_dn: [CN=peer]
   restapi.roles_enabled: [admin]
   ssl.transport:

@@ -171,7 +171,7 @@ class Preflight:
 
     def check_stream(self, name, body):
         remedy = "Reindex it into a regular index"
-        require(engine.CAN_RESTORE_DATA_STREAMS, f"this image cannot import data streams. {remedy}")
+        require(engine.CAN_IMPORT_DATA_STREAMS, f"this image cannot import data streams. {remedy}")
         for key in "has_alias", "allow_custom_routing", "failure_indices":
             features = "aliases, custom routing or a failure store"
             require(not body.get(key), f"data streams cannot have {features}. {remedy}")

@@ -177,7 +177,8 @@ def minimum_memory():
 
 def report(*args, **fields):
     """Exits `health`. The operator refuses to lower the memory limit below the reported minimum."""
-    sdk.report(*args, **fields, minimumMemoryBytes=minimum_memory())
+    outdated = engine.pending_restart(f"{CONFIG}/{engine.NAME}.yml") or None
+    sdk.report(*args, **fields, minimumMemoryBytes=minimum_memory(), pendingRestart=outdated)
 
 
 def has_offline_data():

@@ -25,6 +25,7 @@ TEMPLATES = Path("/db/lib/config")
 DEFAULTS = {
     "path.data": "/data/db",
     "path.logs": "/tmp",
+    "path.repo": "/data/snapshots",
     "network.host": "0.0.0.0",
     "transport.port": 9300,
     "discovery.seed_providers": "file",

@@ -1,0 +1,1 @@
+../../../shared/search/build/BlobPipe.java

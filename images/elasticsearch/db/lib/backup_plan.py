@@ -1,0 +1,1 @@
+../../../shared/search/db/lib/backup_plan.py

@@ -1,1 +1,0 @@
-../../shared/search/test/omitted_indices.py

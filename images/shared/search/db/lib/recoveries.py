@@ -1,0 +1,40 @@
+"""Measures the progress of shard recoveries, which include relocations and restores."""
+
+from collections import Counter
+
+from member import Refused
+
+
+def active_recoveries(call):
+    """Returns no recoveries if an index block denies the request."""
+    columns = "index,shard,bytes_recovered,translog_ops_recovered"
+    options = "active_only=true&expand_wildcards=all&bytes=b&format=json"
+    try:
+        return call(f"/_cat/recovery?{options}&h={columns}")
+    except Refused:
+        return []
+
+
+def shard_stats(call, nodes):
+    """Yields the index, number and statistics of each shard copy on the selected nodes."""
+    fields = "**.store.size_in_bytes,**.routing.primary"
+    stats = call(f"/_nodes/{nodes}/stats/indices/store?level=shards&filter_path={fields}")
+    for node in stats.get("nodes", {}).values():
+        for index, shards in node["indices"].get("shards", {}).items():
+            yield from ((index, int(number), it) for one in shards for number, it in one.items())
+
+
+def store_bytes(stats):
+    return stats.get("store", {}).get("size_in_bytes", 0)
+
+
+def remaining_bytes(call, copies):
+    """Returns the size of these shard copies, less what has already been transferred."""
+    sizes, remaining = Counter(), Counter()
+    for index, number, stats in shard_stats(call, "_all"):
+        sizes[index, number] = max(sizes[index, number], store_bytes(stats))
+    for one in copies:
+        remaining[one["index"], one["shard"]] += sizes[one["index"], one["shard"]]
+    for one in active_recoveries(call):
+        remaining[one["index"], int(one["shard"])] -= int(one["bytes_recovered"])
+    return sum(max(it, 0) for it in remaining.values())
