@@ -6,6 +6,6 @@ metadata:
   name: activity
 spec:
   className: cassandra
-  members: 3 # 1 to 30
+  members: 3 # 1 to 999
   resources: {limits: {memory: 1Gi}} # Use 8Gi or more in production.
   storage: {size: 5Gi}

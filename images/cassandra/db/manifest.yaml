@@ -3,7 +3,7 @@ engine: cassandra
 version: 5.0.9
 components:
   - {name: data, leader: none, minimumMemoryBytes: 738197504,
-     members: {min: 1, default: 3, max: 30}}
+     members: {min: 1, default: 3, max: 999}}
 elections: none
 # The voters are a row's replicas: three, or fewer in a smaller ring. Clients use LOCAL_QUORUM.
 durability: [{level: Quorum, confirms: received}]
@@ -69,11 +69,10 @@ startup:
 stop: {sequence: [{signal: SIGTERM, seconds: 120}], okExitCodes: [143]}
 security: {uid: 10001}
 poll: {seconds: 15}
-# A backup is not a point-in-time snapshot: each row is as of the time it was read.
+# Members take their snapshots table by table, so there is no common point in time.
 backup:
   methods:
-    - {name: cql, scope: member, consistency: sample, containsSecrets: false,
-       excludes: the TTL of rows that have only a primary key}
+    - {name: sstables, scope: files, consistency: sample, containsSecrets: false}
   restorePhase: running
   restoreNeedsClientRestart: true # Drivers cache the cluster's name and its members' addresses.
 import:
@@ -88,7 +87,9 @@ maintenance:
 verbs:
   found: {timeoutSeconds: 600} # It runs a temporary server.
   render: {timeoutSeconds: 120} # It starts a JVM to validate pass-through settings.
-  restore: {engine: running}
+  # These limit the time without progress.
+  backup: {timeoutSeconds: 1800}
+  restore: {engine: running, timeoutSeconds: 1800}
 links:
   instead:
     Mirror: Cassandra has no read-only replicas. Restore a backup in the other cluster
@@ -157,6 +158,7 @@ passThrough:
     # These break backups, restores or the removal of members.
     compact_tables_enabled, "*transient_replication*", use_deterministic_table_id,
     drop_keyspace_enabled, "*_replication_factor_fail_threshold", "cdc_*", incremental_backups,
+    sstable, "sstable.selected_format",
     # Members must change this in stages, and it prevents a rollback.
     storage_compatibility_mode]
   examples: {batch_size_fail_threshold: 100KiB, materialized_views_enabled: "true",

@@ -125,6 +125,8 @@ def configuration(address, seeds, heap, settings):
         config["client_encryption_options"] |= keystore
     for key in CACHES:
         config[key] = f"{min(512, max(24, heap // 8))}MiB"
+    # An index build buffers up to 1GiB on the heap by default.
+    config["sai_options"] = {"segment_write_buffer_size": f"{min(1024, max(16, heap // 8))}MiB"}
     config |= {
         "periodic": {"commitlog_sync_period": "10s"},
         "group": {"commitlog_sync_group_window": "15ms"},

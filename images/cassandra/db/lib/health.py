@@ -1,21 +1,11 @@
-"""The polled verbs."""
+"""The verb `health`. It is polled, so it imports only modules that are cheap to load."""
 
 import jmx
 import maintenance
 import relocation
 import sdk
-from sdk import done, settings, warn
+from sdk import settings, warn
 from sizing import minimum_memory
-
-
-def role():
-    try:
-        mode = jmx.mode()
-        is_open = mode != "STARTING" and jmx.read("NativeTransportRunning")
-    except OSError:
-        mode, is_open = "STARTING", False
-    name = {"NORMAL": "peer", "STARTING": "unknown"}.get(mode, "observer")
-    done(output={"role": name, "writable": is_open})
 
 
 def report(*args, **fields):

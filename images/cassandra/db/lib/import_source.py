@@ -9,12 +9,12 @@ from itertools import zip_longest
 from pathlib import Path
 from time import time
 
-import backup
 import cql
 import keyspaces
 import tls
 from cassandra import ConsistencyLevel, Unauthorized, Unavailable
 from cassandra.query import SimpleStatement
+from import_reader import NULL, TableReader, elements
 from sdk import env, request
 
 OPTIONS = request()["params"].get("options") or {}
@@ -55,7 +55,7 @@ def connect(host=env["DB_PARAM_HOST"], port=env["DB_PARAM_PORT"], certificate_na
     )
 
 
-class Table(backup.TableReader):
+class Table(TableReader):
     def __init__(self, source, row):
         super().__init__(source.run, row.keyspace_name, row.table_name)
         self.keyspace, self.table, self.id = row.keyspace_name, row.table_name, row.id
@@ -87,9 +87,9 @@ class Table(backup.TableReader):
         """Returns the name and the value of each part of a cell that can expire separately."""
         kind = self.types.get(column, "")
         if kind in self.type_fields:
-            fields = zip(self.type_fields[kind], backup.elements(bytes(4) + value))
-            return [((column, field), it[4:]) for field, it in fields if it != backup.NULL]
-        items = backup.elements(value) if operation in ("add", "list") else [value]
+            fields = zip(self.type_fields[kind], elements(bytes(4) + value))
+            return [((column, field), it[4:]) for field, it in fields if it != NULL]
+        items = elements(value) if operation in ("add", "list") else [value]
         if kind.startswith("map<"):
             items = zip(items[::2], items[1::2])
         return [(column, it) for it in items]

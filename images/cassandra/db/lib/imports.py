@@ -1,21 +1,22 @@
-"""Offline import, with the row reader of backup.py and the row writer of restore.py.
+"""Offline import, with import_reader.py and import_writer.py.
 
 The progress is in the table `state`. It is first written while the ring is empty, so all data
 belongs to the import."""
 
-import re
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from time import monotonic, sleep
 
 import accounts
-import backup
 import cql
+import import_reader
+import import_writer
 import jmx
 import keyspaces
-import restore
+import schema
 import tls
+import token_ranges
 from import_source import COPIED_KINDS, Blocked, Source, connect
 from import_writes import write_marks
 from sdk import done, dump, env, fail, secret
@@ -68,7 +69,7 @@ def wait_for_all_members():
 def discard_copy():
     wait_for_all_members()
     write_state(WRITING)
-    restore.drop(restore.schema_objects({"app"}))
+    schema.drop(schema.objects({"app"}))
     wait_for_all_members()  # a late drop would revoke the permissions on the new tables
 
 
@@ -98,7 +99,7 @@ def create_schema(source):
     session = cql.connect([address], "app", secret("app"), context)
     for it in (it for it in source.schema if it.type in COPIED_KINDS):
         try:
-            if not re.match(f"CREATE ({restore.KINDS}) ", it.create_statement):
+            if not schema.CREATES_OBJECT.match(it.create_statement):
                 raise Blocked("the statement is not allowed")
             session.execute(it.create_statement)
         except ERRORS as error:
@@ -112,7 +113,7 @@ def create_schema(source):
 
 class Copy:
     def __init__(self, source):
-        self.session, self.level = backup.raw_session(connect), source.level
+        self.session, self.level = import_reader.raw_session(connect), source.level
         self.total_bytes, self.done_bytes, self.reported_at = source.estimate_bytes(), 0, 0
 
     def report(self, message):
@@ -124,7 +125,7 @@ class Copy:
 
     def write(self, table):
         """Returns the number of rows."""
-        writer, count = restore.TableWriter(table.keyspace, table.table, table.keys), 0
+        writer, count = import_writer.TableWriter(table.keyspace, table.table, table.keys), 0
         try:
             for count, (key, cells) in enumerate(table.rows(self.session, self.level), 1):
                 writer.add_row(key, cells)
@@ -137,16 +138,16 @@ class Copy:
 
     def is_equal(self, table, tokens):
         # ALL also repairs a replica that has missed writes.
-        copies = table.rows(restore.raw_session(), cql.ConsistencyLevel.ALL, *tokens)
+        copies = table.rows(import_writer.raw_session(), cql.ConsistencyLevel.ALL, *tokens)
         return table.are_equal(table.rows(self.session, self.level, *tokens), copies)
 
     def verify(self, table, row_count):
         """Reads the source again, which detects writes as well as an inexact copy."""
         shares = row_count // ROWS_PER_COMPARISON + 1
-        for share in range(shares):
+        for share, tokens in enumerate(token_ranges.divide_ring(shares)):
             self.report(f"comparing {table}, part {share + 1} of {shares}")
             # A scan repeats rows after a timeout, so a single difference proves nothing.
-            if not any(self.is_equal(table, backup.token_range(share, shares)) for _ in range(3)):
+            if not any(self.is_equal(table, tokens) for _ in range(3)):
                 raise Blocked(
                     f"{table} differs from its copy. {STOP_WRITES}. If this persists, check for "
                     "primary keys that expire separately from their values"
@@ -224,7 +225,7 @@ def run_step():
     try:
         if not (state := wait_for_state()):
             cql.wait_for_schema_agreement(150)  # an outdated schema does not prove emptiness
-        if state == OPENED and STEP != "open" or not state and restore.schema_objects({"app"}):
+        if state == OPENED and STEP != "open" or not state and schema.objects({"app"}):
             fail(22, "InUse", "this Database is already in use. Import into a new Database")
         done(STEP not in ("check", "sync"), steps[STEP]() or {})
     except ERRORS as error:

@@ -11,6 +11,8 @@ STORAGE = "org.apache.cassandra.db:type=StorageService"
 PROXY = "org.apache.cassandra.db:type=StorageProxy"
 GOSSIP = "org.apache.cassandra.net:type=FailureDetector"
 STREAMS = "org.apache.cassandra.net:type=StreamManager"
+COMPACTIONS = "org.apache.cassandra.db:type=CompactionManager"
+STRINGS = "[Ljava.lang.String;"  # in the signatures of overloaded operations
 AUTH = "org.apache.cassandra.auth:type="
 TIMEOUT = min(30, int(env.get("DB_DEADLINE_SECONDS", 60)) * 0.8)
 
@@ -112,6 +114,14 @@ def is_stable():
     """Whether this member is in the ring, and no member is joining or leaving."""
     changes = ["JoiningNodesWithPort", "LeavingNodesWithPort"]
     return mode() == "NORMAL" and not any(read(changes).values())
+
+
+def remaining_stream_bytes():
+    """Returns what this member still has to send and receive, or None if it does not stream."""
+    streams = read("CurrentStreams", STREAMS)
+    total = sum(it["totalRxBytes"] + it["totalTxBytes"] for it in streams)
+    transferred = sum(it["currentRxBytes"] + it["currentTxBytes"] for it in streams)
+    return max(0, total - transferred) if total else None
 
 
 def own_endpoint():

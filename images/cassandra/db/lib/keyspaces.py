@@ -99,7 +99,7 @@ def repair_since(name, since):
         if plan["pending"] and plan["pending"][-1].get("server", True) is None:
             raise jmx.Error(plan["pending"][-1]["error"])
         if monotonic() > DEADLINE:
-            raise jmx.Error(f"the repair of keyspace {name} is still running")
+            raise repair.Unfinished(name, plan)
         sleep(0.3)
     cql.set_state("repaired", name, since)
 
@@ -120,6 +120,12 @@ def restore_logins(size):
             jmx.write("ReadConsistencyLevel", "LOCAL_QUORUM", properties)
 
 
+def is_chosen_factor(name, factors):
+    """Whether a user has set the replication factor of a managed keyspace. system_auth grows last
+    and shrinks first, so only a user sets a factor below its factor."""
+    return not min(3, factors["system_auth"]) <= factors[name] <= 3
+
+
 def adjust_replication(size, leaving_since=None):
     """Moves the replication factor of managed keyspaces one step toward the ring size, up to three.
     Returns the keyspaces that it changed.
@@ -129,14 +135,12 @@ def adjust_replication(size, leaving_since=None):
     current_size, is_leaving = len(jmx.ring()), bool(leaving_since)
     restore_logins(current_size)
     wanted, managed, factors, altered = min(3, size), created(), jmx.replication_factors(), []
-    # system_auth grows last and shrinks first, so only a user sets a factor below its factor.
     for name in sorted(factors, key=lambda it: (it == "system_auth") != is_leaving):
         factor = factors[name]
         if name not in (*BUILT_IN, *managed) or is_leaving and factor <= wanted:
             continue
-        is_lowered = factor < min(3, factors["system_auth"])
-        if name in ("app", *managed) and factor <= size and (factor > 3 or is_lowered):
-            continue  # the user chose this factor
+        if name in ("app", *managed) and factor <= size and is_chosen_factor(name, factors):
+            continue
         if name in managed and factor < min(3, current_size - 1):
             continue  # one member's repair would not fill a replica
         if factor > 1 and name in (*REPAIRED, *managed):

@@ -11,11 +11,11 @@ from sdk import done, env, fail, later, pending
 
 STATE = "/data/cassandra/maintenance.json"
 REQUEST = "/run/db/maintenance-request.json"
+LOCK = "/run/db/maintenance.lock"
 DAY = 24 * 3600
 WEEK = 7 * DAY
 OVERDUE_DAYS = 9  # the default gc_grace_seconds is ten days
 RETRY_SECONDS = 600
-STRINGS = "[Ljava.lang.String;"
 
 
 def warnings():
@@ -56,11 +56,11 @@ def rewrite_sstables(task):
     """Runs `cleanup` or `upgradesstables` on all keyspaces. Returns the error, if any."""
     try:
         if task == "cleanup":
-            operation = f"forceKeyspaceCleanup(int,java.lang.String,{STRINGS})"
+            operation = f"forceKeyspaceCleanup(int,java.lang.String,{jmx.STRINGS})"
             # Without replicas in this data center, cleanup would delete all local data.
             calls = {it: (1, it) for it, factor in jmx.replication_factors().items() if factor}
         else:
-            operation = f"upgradeSSTables(java.lang.String,boolean,int,{STRINGS})"
+            operation = f"upgradeSSTables(java.lang.String,boolean,int,{jmx.STRINGS})"
             calls = {it: (it, True, 1) for it in jmx.read("Keyspaces")}
         for keyspace, arguments in calls.items():
             if jmx.call(operation, *arguments, [], timeout=None):
@@ -116,6 +116,16 @@ def continue_repair(state):
         state["repaired"] = max(state.get("repaired", 0), plan.setdefault("finished", time()))
 
 
+def lock():
+    """Returns a file that is locked until it is closed. A restore holds it, because a cleanup would
+    interrupt its compactions."""
+    import fcntl
+
+    file = open(LOCK, "wb")
+    fcntl.flock(file, fcntl.LOCK_EX)
+    return file
+
+
 def run_forever():
     next_schedule = 0
     while True:
@@ -123,18 +133,19 @@ def run_forever():
         state, request = repair.load(STATE), repair.load(REQUEST)
         is_due, before = time() > next_schedule, repr(state)
         is_requested = request and request["operation"] != state.get("operation")
+        if not (is_due or is_requested or state.get("repair", {}).get("pending")):
+            continue
         try:
-            if not (is_due or is_requested or state.get("repair", {}).get("pending")):
-                continue
-            if not jmx.is_stable():
-                continue
-            if is_requested:
-                run_requested_task(state)
-            elif is_due:
-                next_schedule = time() + 60
-                schedule(state)
-            if "repair" in state:
-                continue_repair(state)
+            with lock():
+                if not jmx.is_stable():
+                    continue
+                if is_requested:
+                    run_requested_task(state)
+                elif is_due:
+                    next_schedule = time() + 60
+                    schedule(state)
+                if "repair" in state:
+                    continue_repair(state)
             if repr(state) != before:
                 repair.store(STATE, state)
         except (OSError, jmx.Error) as error:

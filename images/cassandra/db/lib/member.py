@@ -11,6 +11,7 @@ from time import sleep, time
 
 import jmx
 import relocation
+import repair
 from sdk import done, env, fail, holds, later, member_key, members, pending, refuse, secret
 from sdk import wait_for_room
 
@@ -23,8 +24,12 @@ BEGUN = env.get("DB_PARAM_HANDLE") or str(int(time() * 1000))
 peers = [it for it in members() if it["id"] != SELF and it["state"] in ("joined", "leaving")]
 
 
-def in_progress(note):
-    pending(note, handle=BEGUN)
+def in_progress(note, remaining_bytes=None):
+    pending(note, handle=BEGUN, remaining_bytes=remaining_bytes)
+
+
+def streaming(note):
+    in_progress(note, jmx.remaining_stream_bytes())
 
 
 def keeps_handle(verb):
@@ -33,6 +38,8 @@ def keeps_handle(verb):
     def run():
         try:
             verb()
+        except repair.Unfinished as error:
+            in_progress(str(error), error.remaining_bytes)
         except (OSError, jmx.Error) as error:
             in_progress(str(error))
 
@@ -214,7 +221,9 @@ def join():
         # The mode does not change during the new attempt, and each call would start another one.
         if not jmx.read("CurrentStreams", jmx.STREAMS):
             jmx.start("resumeBootstrap")
-        in_progress("bootstrap streaming failed and is being resumed")
+        streaming("bootstrap streaming failed and is being resumed")
+    if mode == "JOINING":
+        streaming("this member is joining the ring and receiving its data")
     if mode != "NORMAL" or not jmx.read("NativeTransportRunning"):
         in_progress(f"this member is joining the ring (operation mode: {mode.lower()})")
     host = jmx.read("LocalHostId")
@@ -236,7 +245,7 @@ def leave():
     if now in ("LEAVING", "DECOMMISSIONED"):
         others = now == "DECOMMISSIONED" and remote_host_ids()
         if not others or jmx.read("LocalHostId") in others:
-            in_progress(f"this member is leaving the ring (operation mode: {now.lower()})")
+            streaming(f"this member is leaving the ring (operation mode: {now.lower()})")
         done()
     hosts = jmx.ring()
     left = len(hosts) - 1
@@ -299,7 +308,7 @@ def forget():
         )
     if jmx.read("RemovalStatusWithPort").startswith("No token removals"):
         jmx.start("removeNode", host)
-    in_progress("waiting for nodetool removenode to remove the member from the ring")
+    streaming("waiting for nodetool removenode to remove the member from the ring")
 
 
 def named(hosts):

@@ -10,6 +10,12 @@ SEGMENT_TIMEOUT = 6 * 3600  # a lost message would make a repair hang forever
 TOKENS = 1 << 64
 
 
+class Unfinished(jmx.Error):
+    def __init__(self, keyspace, plan):
+        super().__init__(f"the repair of keyspace {keyspace} is still running")
+        self.remaining_bytes = sum(it["bytes"] for it in plan["pending"])
+
+
 def load(path):
     try:
         with open(path, encoding="utf-8") as file:
@@ -39,24 +45,25 @@ def segments(keyspace, only_primary):
     """Divides this member's ranges by the size of the data. A small keyspace is one segment."""
     import re
 
+    from token_ranges import DESCRIPTION
+
     tokens, endpoint = jmx.read("Tokens"), jmx.own_endpoint()
-    pattern = r"start_token:(-?\d+), end_token:(-?\d+), endpoints:\[(.*?)\], rpc_endpoints"
     ranges = []
     for description in jmx.call("describeRingWithPortJMX", keyspace):
-        start, end, replicas = re.search(pattern, description).groups()
+        start, end, replicas = re.search(DESCRIPTION, description).groups()
         replicas = replicas.split(", ")
         if len(replicas) > 1 and endpoint in replicas and (end in tokens or not only_primary):
             ranges.append((int(start), int(end)))
     if not ranges:
         return []
     metric = f"org.apache.cassandra.metrics:type=Keyspace,keyspace={keyspace},name="
-    count = jmx.read("Value", f"{metric}LiveDiskSpaceUsed") // SEGMENT_BYTES + 1
+    stored_bytes = jmx.read("Value", f"{metric}LiveDiskSpaceUsed")
+    count = stored_bytes // SEGMENT_BYTES + 1
     parts = [it for start, end in ranges for it in split(start, end, -(-count // len(ranges)))]
     size = len(parts) // count
-    return [
-        {"keyspace": keyspace, "ranges": ",".join(parts[it : it + size]), "failures": 0}
-        for it in range(0, len(parts), size)
-    ]
+    groups = [",".join(parts[it : it + size]) for it in range(0, len(parts), size)]
+    segment = {"keyspace": keyspace, "bytes": stored_bytes // len(groups), "failures": 0}
+    return [segment | {"ranges": it} for it in groups]
 
 
 def topology():

@@ -1,0 +1,53 @@
+"""Describes, creates and drops the schema of the user's keyspaces, for backups and imports."""
+
+import re
+
+import cql
+import jmx
+import keyspaces
+from cql import quote
+
+# Backups and import sources are untrusted, so their statements may only define schema objects.
+CREATES_OBJECT = re.compile(
+    "CREATE (TYPE|TABLE|(CUSTOM )?INDEX|MATERIALIZED VIEW|FUNCTION|AGGREGATE) "
+)
+TABLE_ID = re.compile(r"(?<= WITH )ID = [-0-9a-f]{36}\s+AND ")
+STATEMENT = re.compile(r"""(?:'[^']*'|"[^"]*"|[^;'"])+;""")
+
+
+def user_keyspaces():
+    built_in = set(keyspaces.BUILT_IN) - {"app"}
+    return sorted(set(jmx.read("NonLocalStrategyKeyspaces")) - built_in)
+
+
+def describe(keyspace):
+    """Returns the keyspace's objects, each after those that it depends on."""
+    return cql.run(f"DESCRIBE KEYSPACE {quote(keyspace)} WITH INTERNALS")
+
+
+def statements(described):
+    """Returns the statements that create an object. Those of a table also add and drop its former
+    columns, without which its SSTables cannot be read. The table gets a new ID, so that it shares
+    no files or commit log entries with a table that an earlier restore attempt has created."""
+    if described.type not in ("table", "materialized_view"):
+        return [described.create_statement]
+    text = TABLE_ID.sub("", described.create_statement, 1)
+    return [it.strip() for it in STATEMENT.findall(text)] if described.type == "table" else [text]
+
+
+def objects(kept_keyspaces):
+    return [
+        it
+        for keyspace in user_keyspaces()
+        for it in describe(keyspace)
+        if it.type != "keyspace" or keyspace not in kept_keyspaces
+    ]
+
+
+def drop(described):
+    for it in reversed(described):
+        kind = it.type.replace("_", " ")
+        target = f"{kind} {it.name if kind == 'keyspace' else f'{it.keyspace_name}.{it.name}'}"
+        if kind in ("table", "materialized view"):  # the next attempt needs the snapshot's space
+            cql.run(f"ALTER {target} WITH allow_auto_snapshot = false")
+        cql.run(f"DROP {target}")
