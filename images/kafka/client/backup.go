@@ -2,24 +2,18 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"reflect"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
-	offsetsTopic = "__consumer_offsets"
 	// The backup is cut after a pass that takes less than this, or after maxPasses.
 	shortPass = 5 * time.Second
 	maxPasses = 5
@@ -30,91 +24,66 @@ const (
 	maxCommitVersion = 4
 )
 
-var retentionKeys = []string{"cleanup.policy", "retention.ms", "retention.bytes"}
-
-// A catalog is a cluster and the topics that are being read from it.
-type catalog struct {
-	client *kgo.Client
-	admin  *kadm.Client
-	topics kadm.TopicDetails
-}
-
-func newCatalog(client *kgo.Client) catalog {
-	return catalog{client: client, admin: kadm.NewClient(client)}
-}
-
-// A backup copies committed records in passes until it has caught up. It then chooses a cut, and
-// spools the few remaining records before compaction or deletion can remove them.
+// A backup is the coordinator's part `commit`. It copies the records that are newer than the set's
+// files in passes until it has caught up. It then chooses a cut, and spools the few remaining
+// records before compaction or deletion can remove them.
 type backup struct {
 	catalog
-	output  *streamWriter
-	options struct {
-		// The replication factors that topics should have, by name.
-		Factors    map[string]int
-		MaxPadding paddingBudget
-		Cluster    clusterInfo
-	}
+	output *extentWriter
+	plan   *plan
 
-	written map[string]topicInfo
+	infos  map[string]topicInfo
+	chains map[partitionID]chain
+	// The highest start offsets that were observed. Kafka's can go back after a leader change.
+	starts map[partitionID]int64
+	// The partitions that were copied again from their start.
+	isRecopied map[partitionID]bool
 	// All committed records below these offsets are in the backup.
 	copied  offsets
-	current partitionKey
 	commits map[groupPartition]groupOffset
 	// Share groups do not keep their offsets in offsetsTopic.
 	shareOffsets []groupOffset
-
-	// The inputs of estimateSpace.
-	streamBytes, logBytes, padding map[partitionKey]int64
 }
 
-func backUp() error {
-	client, err := newLocalClient()
-	if err != nil {
-		return err
+func (s *setCall) commit() (map[string]any, error) {
+	if s.options.Brokers[s.Members[0]] != s.options.Self {
+		return nil, nil
+	} else if err := s.requireAllFiles(); err != nil {
+		return nil, err
 	}
 	b := &backup{
-		catalog: newCatalog(client), output: newStreamWriter(os.Stdout),
-		written: map[string]topicInfo{}, copied: offsets{},
-		commits: map[groupPartition]groupOffset{}, padding: map[partitionKey]int64{},
-		streamBytes: map[partitionKey]int64{}, logBytes: map[partitionKey]int64{},
+		catalog: s.catalog, output: newExtentWriter(s.output), plan: s.Plan, chains: s.chains(),
+		starts: map[partitionID]int64{}, isRecopied: map[partitionID]bool{}, copied: offsets{},
+		commits: map[groupPartition]groupOffset{},
 	}
-	if err := readOptions(&b.options); err != nil {
-		return err
-	}
-	if err := retry(b.writeCluster); err != nil {
-		return err
-	}
+	b.output.set = s.options.Set
 	var rest *tail
 	for attempt := 1; rest == nil; attempt++ {
 		if err := b.catchUp(); err != nil {
-			return err
+			return nil, err
 		}
-		if err := retry(b.readShareOffsets); err != nil {
-			return err
+		err := retry(b.readShareOffsets)
+		if err != nil {
+			return nil, err
 		}
 		if rest, err = b.prepareCut(); err != nil && attempt >= attemptLimit(err) {
-			return err
+			return nil, err
 		}
 	}
-	for _, key := range b.partitions() {
-		visit := func(record *kgo.Record) error { return b.copyRecord(key, record) }
-		if err := rest.copy(key, visit); err != nil {
-			return err
-		}
-		if end := rest.end.last[key]; key.Topic != offsetsTopic {
-			b.selectPartition(partitionInfo{key, end, end})
-		}
+	if err := b.requireNoTruncation(); err != nil {
+		return nil, err
 	}
-	b.measureLogs(b.logBytes)
-	commits := slices.SortedFunc(maps.Values(b.commits), compareCommits)
-	for _, commit := range append(commits, b.shareOffsets...) {
-		if int(commit.Partition) < b.written[commit.Topic].Partitions {
-			b.output.putJSON(commitFrame, commit)
-		}
+	unsafe := b.topicsWithExpiredTombstones()
+	contents, err := b.writeTails(rest)
+	if err != nil {
+		return nil, err
 	}
-	result := map[string]any{"Topics": len(b.written), "IsSimultaneous": rest.end.isSimultaneous}
-	result["Space"] = b.estimateSpace()
-	return errors.Join(b.output.finish(), writeResult(result))
+	encoded, err := contents.encode()
+	b.output.file.Write(encoded) // Flush reports errors
+	return map[string]any{
+		"Topics": len(contents.Topics), "IsSimultaneous": rest.end.isSimultaneous,
+		"Space": contents.estimateSpace(s.options.MaxPadding), "ExpiredTombstones": unsafe,
+	}, errors.Join(err, b.output.file.Flush())
 }
 
 func attemptLimit(err error) int {
@@ -135,10 +104,12 @@ func compareCommits(a, b groupOffset) int {
 func (b *backup) catchUp() error {
 	for range maxPasses {
 		began := time.Now()
-		var stable offsets
+		var starts, stable offsets
 		err := retry(func() (err error) {
-			if err = b.writeTopics(); err == nil {
-				stable, err = b.listOffsets(b.admin.ListCommittedOffsets)
+			if b.topics, err = b.listTopics(); err != nil {
+				return err
+			} else if b.infos, err = b.describeTopics(); err == nil {
+				starts, stable, err = b.readBounds()
 			}
 			return err
 		})
@@ -146,11 +117,15 @@ func (b *backup) catchUp() error {
 			return err
 		}
 		for _, key := range b.partitions() {
-			visit := func(record *kgo.Record) error { return b.copyRecord(key, record) }
-			if err := b.read(key, b.copied[key], stable[key], false, visit); err != nil {
+			if key.Topic == offsetsTopic {
+				err = b.read(key, b.copied[key], stable[key], false, b.applyCommit)
+				b.copied[key] = max(b.copied[key], stable[key])
+			} else {
+				err = b.extend(key, starts[key], stable[key])
+			}
+			if err != nil {
 				return err
 			}
-			b.copied[key] = max(b.copied[key], stable[key])
 		}
 		if time.Since(began) < shortPass {
 			break
@@ -159,17 +134,68 @@ func (b *backup) catchUp() error {
 	return nil
 }
 
+// extend makes a partition's chain reach the given end. It replaces a chain that is not valid.
+func (b *backup) extend(key partitionKey, start, end int64) error {
+	id := b.id(key)
+	start = max(start, b.starts[id])
+	extents := b.chains[id].after(start)
+	if len(extents.holes(start, 0)) > 0 {
+		extents = nil
+	}
+	if from := max(start, extents.end()); from < end {
+		added, err := b.output.copy(b.log(key), span{id, from, end})
+		if err != nil {
+			return err
+		} else if added.From > from { // records were deleted meanwhile
+			start = added.From
+		}
+		extents = append(extents, added).after(start)
+	}
+	b.chains[id], b.starts[id], b.copied[key] = extents, start, max(start, extents.end())
+	if b.mayLackTombstones(key) && !b.isRecopied[id] {
+		b.chains[id], b.isRecopied[id] = nil, true
+		return b.extend(key, start, end)
+	}
+	return nil
+}
+
+func (b *backup) mayLackTombstones(key partitionKey) bool {
+	id := b.id(key)
+	return b.chains[id].mayLackTombstones(b.plan.tombstoneMillis(id, b.infos[key.Topic]))
+}
+
+func (b *backup) topicsWithExpiredTombstones() (names []string) {
+	for _, key := range b.partitions() {
+		if b.mayLackTombstones(key) {
+			names = append(names, key.Topic)
+		}
+	}
+	return slices.Compact(names)
+}
+
+func (b *backup) requireNoTruncation() error {
+	truncated, err := b.findTruncated(b.chains)
+	for key := range truncated {
+		return fmt.Errorf("%w, because a new leader lacks them. Retry the backup",
+			key.wrap(errDiverged))
+	}
+	return err
+}
+
 // prepareCut writes nothing to the backup, so it can be repeated.
 func (b *backup) prepareCut() (*tail, error) {
 	var end *cut
-	if err := retry(func() (err error) { end, err = b.findCut(); return err }); err != nil {
+	err := retry(func() (err error) {
+		end, err = b.findCut()
+		now, unknown := b.listTopics()
+		if unknown == nil && !maps.EqualFunc(now, b.topics, isSameTopic) {
+			return permanent{errors.New("topics were created, changed or deleted during every " +
+				"attempt to finish the backup. Retry when topics change less often")}
+		}
+		return cmp.Or(err, unknown)
+	})
+	if err != nil {
 		return nil, err
-	}
-	if now, err := b.listTopics(); err != nil {
-		return nil, err
-	} else if !maps.EqualFunc(now, b.topics, isSameTopic) {
-		return nil, errors.New("topics were created or changed during every attempt to " +
-			"finish the backup. Retry when topics change less often")
 	}
 	fetch := func(key partitionKey, from, to int64, visit visitor) error {
 		return b.read(key, from, to, true, visit)
@@ -182,147 +208,45 @@ func (b *backup) prepareCut() (*tail, error) {
 	return rest, nil
 }
 
-func isSameTopic(a, b kadm.TopicDetail) bool {
-	return a.ID == b.ID && len(a.Partitions) == len(b.Partitions)
-}
-
-// listTopics returns the application topics and offsetsTopic.
-func (c *catalog) listTopics() (kadm.TopicDetails, error) {
-	metadata, err := c.admin.Metadata(background)
-	if err != nil {
-		return nil, err
-	}
-	// A lagging broker may not know a topic for which another has acknowledged writes.
-	for _, id := range metadata.Brokers.NodeIDs() {
-		other, err := kmsg.NewPtrMetadataRequest().RequestWith(background, c.client.Broker(int(id)))
-		if err != nil {
-			return nil, err
-		}
-		for _, topic := range other.Topics {
-			known := metadata.Topics[*topic.Topic]
-			if known.ID != topic.TopicID || len(known.Partitions) != len(topic.Partitions) {
-				return nil, fmt.Errorf("the brokers disagree about topic %s", *topic.Topic)
+// writeTails completes each partition up to the cut, and returns the index.
+func (b *backup) writeTails(rest *tail) (*index, error) {
+	contents := &index{}
+	for _, key := range b.partitions() {
+		if key.Topic == offsetsTopic {
+			if err := rest.copy(key, b.applyCommit); err != nil {
+				return nil, err
 			}
-		}
-	}
-	maps.DeleteFunc(metadata.Topics, func(name string, topic kadm.TopicDetail) bool {
-		return topic.IsInternal && name != offsetsTopic || strings.HasPrefix(name, "__backlot_")
-	})
-	return metadata.Topics, nil
-}
-
-func (b *backup) factor(topic kadm.TopicDetail) int {
-	return cmp.Or(b.options.Factors[topic.Topic], topic.Partitions.NumReplicas())
-}
-
-func (b *backup) writeCluster() error {
-	topics, err := b.listTopics()
-	if err != nil {
-		return err
-	}
-	delete(topics, offsetsTopic)
-	b.measureLogs(b.logBytes)
-	info := b.options.Cluster
-	for _, topic := range topics.Sorted() {
-		for index := range int32(len(topic.Partitions)) {
-			key := partitionKey{topic.Topic, index}
-			info.Sizes = append(info.Sizes, partitionSize{key, b.factor(topic), b.logBytes[key]})
-		}
-	}
-	b.output.putJSON(clusterFrame, info)
-	return nil
-}
-
-// writeTopics updates the list of topics, and writes those that are new or have changed.
-func (b *backup) writeTopics() error {
-	topics, err := b.listTopics()
-	if err != nil {
-		return err
-	}
-	for name, known := range b.topics {
-		if topics[name].ID != known.ID {
-			return permanent{fmt.Errorf("topic %s was deleted during the backup", name)}
-		}
-	}
-	b.topics = topics
-	for _, topic := range topics.Sorted() {
-		if topic.Topic == offsetsTopic {
 			continue
 		}
-		configs, err := describeTopic(b.admin, topic.Topic)
-		if err != nil {
-			return err
+		id, topic := b.id(key), b.infos[key.Topic]
+		start, end := max(b.starts[id], rest.end.baseline.starts[key]), rest.end.last[key]
+		b.output.begin(span{id, max(start, b.copied[key]), end})
+		if err := rest.copy(key, b.output.add); err != nil {
+			return nil, err
 		}
-		info := topicInfo{
-			Name: topic.Topic, Partitions: len(topic.Partitions),
-			Factor:  b.factor(topic),
-			Configs: map[string]string{}, Inherited: map[string]string{},
+		last := b.output.current
+		last.LogBytes = last.Bytes
+		info := append(b.chains[id], last).describe(key, start, end)
+		if !topic.needsPadding() {
+			info.PadTo = 0
 		}
-		for key, config := range configs {
-			isOwn := config.Source == kmsg.ConfigSourceDynamicTopicConfig
-			if isOwn && !strings.HasSuffix(key, "throttled.replicas") { // these contain broker IDs
-				info.Configs[key] = config.MaybeValue()
-			} else if slices.Contains(retentionKeys, key) && !isDefault(config) {
-				info.Inherited[key] = config.MaybeValue()
-			}
-		}
-		if !reflect.DeepEqual(info, b.written[info.Name]) {
-			b.written[info.Name] = info
-			b.output.putJSON(topicFrame, info)
+		if contents.Partitions = append(contents.Partitions, info); key.Partition == 0 {
+			topic.Factor = cmp.Or(b.plan.Topics[id.TopicID].Factor, topic.Factor)
+			contents.Topics = append(contents.Topics, topic)
 		}
 	}
-	return nil
-}
-
-func isDefault(config kadm.Config) bool {
-	return config.Source == kmsg.ConfigSourceDefaultConfig
-}
-
-func describeTopic(admin *kadm.Client, name string) (map[string]kadm.Config, error) {
-	described, err := admin.DescribeTopicConfigs(background, name)
-	configs := map[string]kadm.Config{}
-	for _, topic := range described {
-		err = errors.Join(err, topic.Err)
-		for _, config := range topic.Configs {
-			configs[config.Key] = config
+	commits := slices.SortedFunc(maps.Values(b.commits), compareCommits)
+	for _, commit := range append(commits, b.shareOffsets...) {
+		if int(commit.Partition) < b.infos[commit.Topic].Partitions {
+			contents.Commits = append(contents.Commits, commit)
 		}
 	}
-	return configs, err
-}
-
-func (c *catalog) partitions() (keys []partitionKey) {
-	for _, topic := range c.topics.Sorted() {
-		for index := range int32(len(topic.Partitions)) {
-			keys = append(keys, partitionKey{topic.Topic, index})
-		}
-	}
-	return keys
-}
-
-type offsetLister func(context.Context, ...string) (kadm.ListedOffsets, error)
-
-func (c *catalog) listOffsets(list offsetLister) (offsets, error) {
-	found := offsets{}
-	if len(c.topics) == 0 {
-		return found, nil
-	}
-	listed, err := list(background, c.topics.Names()...)
-	for _, key := range c.partitions() {
-		it, ok := listed.Lookup(key.Topic, key.Partition)
-		if !ok || it.Err != nil || it.Offset < 0 {
-			return nil, fmt.Errorf("cannot read the offsets of partition %d of topic %s: %w",
-				key.Partition, key.Topic, cmp.Or(it.Err, err, error(kerr.LeaderNotAvailable)))
-		}
-		found[key] = it.Offset
-	}
-	return found, nil
+	return contents, nil
 }
 
 // read visits the records from offset to end, except those that have been deleted. It follows the
 // partition's leader.
-func (b *backup) read(
-	key partitionKey, offset, end int64, uncommitted bool, visit func(*kgo.Record) error,
-) error {
+func (b *backup) read(key partitionKey, offset, end int64, uncommitted bool, visit visitor) error {
 	topic := b.topics[key.Topic]
 	leader := topic.Partitions[key.Partition].Leader
 	request := fetchRequest{topic.ID, key.Partition, 1 << 20, offset, uncommitted}
@@ -357,31 +281,6 @@ func (b *backup) read(
 		}
 	}
 	return nil
-}
-
-func (b *backup) copyRecord(key partitionKey, record *kgo.Record) error {
-	if key.Topic == offsetsTopic {
-		return b.applyCommit(record)
-	}
-	if key != b.current {
-		info := partitionInfo{partitionKey: key}
-		if !record.Attrs.IsTransactional() { // otherwise the markers leave gaps
-			info.Start = record.Offset
-		}
-		b.selectPartition(info)
-	}
-	content := encodeRecord(record)
-	b.streamBytes[key] += int64(len(content))
-	return b.output.put(recordFrame, content)
-}
-
-func (b *backup) selectPartition(info partitionInfo) {
-	b.current = info.partitionKey
-	if b.streamBytes[b.current] > 0 || !b.written[info.Topic].needsPadding() {
-		info.Start = 0
-	}
-	b.padding[b.current] += b.options.MaxPadding.take(info.Start)
-	b.output.putJSON(partitionFrame, info)
 }
 
 // applyCommit tracks group offsets in their log, which shows the transaction of each commit.

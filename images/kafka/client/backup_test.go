@@ -104,15 +104,23 @@ func TestRestoredRecordsAreFlushed(t *testing.T) {
 }
 
 func TestRestoreSpace(t *testing.T) {
-	compressed, purged, empty := partitionKey{"a", 0}, partitionKey{"a", 1}, partitionKey{"b", 0}
-	b := backup{
-		written:     map[string]topicInfo{"a": {Factor: 3}, "b": {Factor: 1}},
-		streamBytes: map[partitionKey]int64{compressed: 9000, purged: 100},
-		logBytes:    map[partitionKey]int64{compressed: 1000, purged: 9000, empty: 9000},
-		padding:     map[partitionKey]int64{compressed: 0, purged: 0, empty: 5},
+	stored := func(bytes, logBytes int64) chain {
+		return chain{{span: span{To: 10}, piece: piece{Bytes: bytes}, LogBytes: logBytes}}
 	}
-	want := restoreSpace{1100 + 5*paddingRecordBytes, 3300 + 5*paddingRecordBytes}
-	if got := b.estimateSpace(); got != want {
+	contents := index{
+		Topics: []topicInfo{
+			{Name: "a", topicPolicy: topicPolicy{Factor: 3}},
+			{Name: "b", topicPolicy: topicPolicy{Factor: 1}},
+		},
+		Partitions: []partitionInfo{
+			stored(9000, 1000).describe(partitionKey{"a", 0}, 0, 10), // compressed
+			stored(100, 9000).describe(partitionKey{"a", 1}, 0, 10),  // mostly aborted
+			stored(100, 100).describe(partitionKey{"b", 0}, 7, 10),   // partly deleted
+			chain{}.describe(partitionKey{"b", 1}, 99, 99),           // exceeds the padding budget
+		},
+	}
+	want := restoreSpace{1130 + 7*paddingRecordBytes, 3330 + 7*paddingRecordBytes}
+	if got := contents.estimateSpace(50); got != want {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

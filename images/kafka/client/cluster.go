@@ -8,27 +8,36 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// restoreSettings runs before any topic exists, so that no record is deleted under other defaults.
-// This cluster's spec.config takes precedence, unless it would delete records earlier.
-func (l *loader) restoreSettings() error {
-	for key, value := range l.cluster.Retention {
-		if retainsMore(key, value, l.options.Retention[key]) {
-			delete(l.options.Retention, key) // configure then gives each topic the source's value
+// preferLongerRetention ignores this cluster's spec.config where it would delete records earlier
+// than an administrator's setting. Each topic then gets the source's value.
+func (r *restore) preferLongerRetention() {
+	for key, value := range r.cluster.Retention {
+		if retainsMore(key, value, r.options.Retention[key]) {
+			delete(r.options.Retention, key)
 		}
 	}
-	var changes []kadm.AlterConfig
-	for key, value := range l.cluster.Settings {
-		if own := l.options.Settings[key]; own == "" || retainsMore(key, value, own) {
+}
+
+// brokerSettings returns the settings to restore, and those that spec.config overrides.
+func (r *restore) brokerSettings() (changes []kadm.AlterConfig, overridden []string) {
+	for key, value := range r.cluster.Settings {
+		if own := r.options.Settings[key]; own == "" || retainsMore(key, value, own) {
 			changes = append(changes, kadm.AlterConfig{Name: key, Value: &value})
 		} else if own != value {
-			l.cluster.Omitted = append(l.cluster.Omitted, "setting "+key)
+			overridden = append(overridden, "setting "+key)
 		}
 	}
+	return changes, overridden
+}
+
+// restoreSettings runs before any topic exists, so that no record is deleted under other defaults.
+func (r *restore) restoreSettings() error {
+	changes, _ := r.brokerSettings()
 	if len(changes) == 0 {
 		return nil
 	}
 	return retry(func() error {
-		results, err := l.admin.AlterBrokerConfigs(background, changes)
+		results, err := r.admin.AlterBrokerConfigs(background, changes)
 		for _, result := range results {
 			if result.Err != nil {
 				err = fmt.Errorf("%w %s", result.Err, result.ErrMessage)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -21,8 +20,7 @@ const (
 	// A pass starts again if the source deletes what it was reading.
 	maxRestarts = 100
 	// The batches of a round are announced in one record of the journal.
-	roundBytes          = 3 << 20
-	paddingChunkRecords = 100_000
+	roundBytes = 3 << 20
 )
 
 var errOvertaken = errors.New("the source has deleted the next records")
@@ -69,13 +67,10 @@ func (i *importer) discardIfInvalid(err error) error {
 	return err
 }
 
-// bounds returns the start offsets and the last stable offsets.
+// bounds repeats readBounds until it succeeds or a topic has been deleted.
 func (c *catalog) bounds() (starts, ends offsets, err error) {
 	err = retryTransient(func() (err error) {
-		if starts, err = c.listOffsets(c.admin.ListStartOffsets); err == nil {
-			ends, err = c.listOffsets(c.admin.ListCommittedOffsets)
-		}
-		if err != nil {
+		if starts, ends, err = c.readBounds(); err != nil {
 			now, unknown := c.listTopics()
 			for name := range c.topics {
 				if unknown == nil && !now.Has(name) {
@@ -224,24 +219,11 @@ func (i *importer) copyRound(queue []*transfer, began time.Time) ([]*transfer, e
 	return queue, nil
 }
 
-func paddingBatch(count int64) kmsg.RecordBatch {
-	// With this timestamp, the next real record starts a new segment.
-	empty := []*kgo.Record{{Timestamp: time.UnixMilli(1)}}
-	return newBatch(slices.Repeat(empty, int(count)), kgo.CodecZstd)
-}
-
-var fullPadding = sync.OnceValue(func() kmsg.RecordBatch {
-	return paddingBatch(paddingChunkRecords)
-})
-
 // prepare sets the next batch of a transfer, and its description for the journal.
 func (i *importer) prepare(t *transfer) error {
 	from, to := t.End.Source, t.last
 	if count := min(t.PadTo-from, paddingChunkRecords); count > 0 {
-		if t.batch = fullPadding(); count < paddingChunkRecords {
-			t.batch = paddingBatch(count)
-		}
-		to = from + count
+		t.batch, to = paddingBatch(count), from+count
 		t.Pending = &chunk{End: cursor{to, to}, Epoch: noEpoch, Ranges: [][2]int64{{from, to}}}
 		return nil
 	} else if from < t.first {

@@ -20,19 +20,20 @@ const (
 	localBroker = "127.0.0.1:9094"
 	// Long enough for a failover.
 	retryTimeout = 2 * time.Minute
+	// The engine has most of the container's memory.
+	baseMemoryBytes = 32 << 20
 )
 
 var background = context.Background()
 
 func main() {
-	// The engine has most of the container's memory.
-	debug.SetMemoryLimit(32 << 20)
+	debug.SetMemoryLimit(baseMemoryBytes)
 	commands := map[string]func() error{
-		"session": serveSession, "backup": backUp, "restore": restore, "metrics": serveMetrics,
-		"import": runImportStep,
+		"session": serveSession, "backup": runBackupPart, "restore": runRestorePart,
+		"metrics": serveMetrics, "import": runImportStep, "poll": runPoll,
 	}
-	if len(os.Args) != 2 || commands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: kafka-client session|backup|restore|metrics|import")
+	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
+		fmt.Fprintln(os.Stderr, "usage: kafka-client session|backup|restore|metrics|import|poll")
 		os.Exit(2)
 	}
 	if err := commands[os.Args[1]](); err != nil {

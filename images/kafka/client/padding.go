@@ -2,19 +2,20 @@ package main
 
 import (
 	"cmp"
-	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // Kafka has no request that sets the first offset of a partition. A restore therefore writes empty
 // records, the padding, up to that offset and deletes them (ADR 52).
 const (
-	paddingBatchRecords = 8000
+	paddingChunkRecords = 100_000
 	// Disk space of one compressed record, until Kafka removes its segment.
 	paddingRecordBytes = 1
 )
@@ -22,8 +23,7 @@ const (
 // needsPadding is false if compaction leaves gaps that change the offsets anyway. Kafka Streams
 // reads its repartition topics only through a consumer group.
 func (t topicInfo) needsPadding() bool {
-	policy := cmp.Or(t.Configs["cleanup.policy"], t.Inherited["cleanup.policy"])
-	return !strings.Contains(policy, "compact") && !strings.HasSuffix(t.Name, "-repartition")
+	return !t.IsCompacted && !strings.HasSuffix(t.Name, "-repartition")
 }
 
 // A paddingBudget is the number of padding records that a restore can still write.
@@ -38,52 +38,47 @@ func (b *paddingBudget) take(count int64) int64 {
 	return count
 }
 
-// pad makes an empty partition start at the given offset.
-func (l *loader) pad(partition *restoredPartition, start int64) error {
-	producer, err := l.producer(byte(kgo.CodecZstd))
-	if err != nil {
-		return err
+// padding returns the first offsets that fit in the budget. All brokers get the same result.
+func (i *index) padding(budget paddingBudget) offsets {
+	starts := offsets{}
+	for _, partition := range i.Partitions {
+		starts[partition.partitionKey] = budget.take(partition.PadTo)
 	}
-	records := make([]kgo.Record, min(start, paddingBatchRecords))
-	for left := start; left > 0; left -= paddingBatchRecords {
-		for index := range min(left, paddingBatchRecords) {
-			// With this timestamp, the next real record starts a new segment.
-			records[index] = kgo.Record{
-				Topic: partition.Topic, Partition: partition.Partition, Timestamp: time.UnixMilli(1),
-			}
-			producer.Produce(background, &records[index], l.failure.Promise())
-		}
-		producer.Flush(background)
-		if err := l.failure.Err(); err != nil {
+	return starts
+}
+
+func paddingBatch(count int64) kmsg.RecordBatch {
+	if count == paddingChunkRecords {
+		return fullPadding()
+	}
+	return emptyRecords(count)
+}
+
+var fullPadding = sync.OnceValue(func() kmsg.RecordBatch {
+	return emptyRecords(paddingChunkRecords)
+})
+
+func emptyRecords(count int64) kmsg.RecordBatch {
+	// With this timestamp, the next real record starts a new segment.
+	empty := []*kgo.Record{{Timestamp: time.UnixMilli(1)}}
+	return newBatch(slices.Repeat(empty, int(count)), kgo.CodecZstd)
+}
+
+// pad makes an empty partition start at its first offset.
+func (l *loader) pad(partition *restoredPartition) error {
+	for partition.end < partition.start {
+		count := min(partition.start-partition.end, paddingChunkRecords)
+		if err := partition.log.appendAt(partition.end, paddingBatch(count)); err != nil {
 			return err
 		}
+		partition.end += count
+		l.files.reportProgress()
 	}
-	partition.start, partition.end = start, start
 	var starts kadm.Offsets
-	starts.AddOffset(partition.Topic, partition.Partition, start, -1)
+	starts.AddOffset(partition.Topic, partition.Partition, partition.start, -1)
 	return retry(func() error {
 		results, err := l.admin.DeleteRecords(background, starts)
 		l.paddingDeleted = time.Now()
 		return cmp.Or(err, results.Error())
 	})
-}
-
-// verifyOffsets compares the first and the end offset of each partition with what was written.
-func (l *loader) verifyOffsets() error {
-	starts, startsErr := l.admin.ListStartOffsets(background)
-	ends, endsErr := l.admin.ListEndOffsets(background)
-	for key, partition := range l.partitions {
-		start, hasStart := starts.Lookup(key.Topic, key.Partition)
-		end, hasEnd := ends.Lookup(key.Topic, key.Partition)
-		if err := cmp.Or(start.Err, end.Err); err != nil || !hasStart || !hasEnd {
-			return fmt.Errorf("cannot verify partition %d of topic %s: %w", key.Partition,
-				key.Topic, cmp.Or(err, startsErr, endsErr, error(kerr.LeaderNotAvailable)))
-		}
-		if start.Offset != partition.start || end.Offset != partition.end {
-			return fmt.Errorf("the restored partition %d of topic %s has the offsets %d to %d "+
-				"instead of %d to %d", key.Partition, key.Topic, start.Offset, end.Offset,
-				partition.start, partition.end)
-		}
-	}
-	return nil
 }

@@ -9,12 +9,6 @@ import (
 
 var errNoSpace = errors.New("the backup does not fit on the brokers' volumes")
 
-type partitionSize struct {
-	partitionKey
-	Factor int
-	Bytes  int64
-}
-
 // A placement has the broker IDs of each partition, with the preferred leader first.
 type placement map[partitionKey][]int32
 
@@ -22,24 +16,24 @@ type brokerSpace struct {
 	id   int32
 	rack string
 	free int64
-	// The sums over the replicas that have been placed on this broker.
+	// The sums over this broker's replicas. `leaders` is the weight of the partitions that it leads.
 	bytes, weight, leaders int64
 }
 
 // placePartitions fails if the partitions do not fit. The caller retries, because Kafka frees the
 // space of an earlier attempt only after a minute.
-func (l *loader) placePartitions() error {
-	listed, err := l.admin.ListBrokers(background)
+func (r *restore) placePartitions() (placement, error) {
+	listed, err := r.admin.ListBrokers(background)
 	if err != nil {
-		return err
-	} else if len(listed) < l.options.Brokers {
-		return fmt.Errorf("only %d of %d brokers are available", len(listed), l.options.Brokers)
+		return nil, err
+	} else if count := r.options.BrokerCount; len(listed) < count {
+		return nil, fmt.Errorf("only %d of %d brokers are available", len(listed), count)
 	}
 	var brokers []*brokerSpace
 	for _, it := range listed {
-		directories, err := l.admin.DescribeBrokerLogDirs(background, it.NodeID, nil)
+		directories, err := r.admin.DescribeBrokerLogDirs(background, it.NodeID, nil)
 		if err := cmp.Or(err, directories.Error()); err != nil {
-			return fmt.Errorf("cannot read the free space of broker %d: %w", it.NodeID, err)
+			return nil, fmt.Errorf("cannot read the free space of broker %d: %w", it.NodeID, err)
 		}
 		broker := &brokerSpace{id: it.NodeID, rack: *cmp.Or(it.Rack, new(""))}
 		for _, directory := range directories {
@@ -47,8 +41,7 @@ func (l *loader) placePartitions() error {
 		}
 		brokers = append(brokers, broker)
 	}
-	l.placement, err = place(l.cluster.Sizes, brokers)
-	return err
+	return place(r.sizes(r.options.MaxPadding), brokers)
 }
 
 // place assigns the largest partitions first, each to the emptiest brokers in different racks.
@@ -57,15 +50,14 @@ func place(sizes []partitionSize, brokers []*brokerSpace) (placement, error) {
 		return cmp.Compare(b.Bytes, a.Bytes)
 	})
 	// Empty partitions must be spread too, so each counts as a tenth of the average at least.
-	minWeight, isEven := int64(1), true
+	minWeight := int64(1)
 	for _, partition := range sizes {
 		minWeight += partition.Bytes / int64(10*len(sizes))
-		isEven = isEven && partition.Factor >= len(brokers)
 	}
 	result := placement{}
 	for _, partition := range sizes {
 		replicas := chooseBrokers(partition, brokers)
-		replicas[0].leaders++
+		replicas[0].leaders += max(partition.Bytes, minWeight)
 		for _, broker := range replicas {
 			broker.bytes += partition.Bytes
 			broker.weight += max(partition.Bytes, minWeight)
@@ -75,8 +67,7 @@ func place(sizes []partitionSize, brokers []*brokerSpace) (placement, error) {
 	fullest := slices.MinFunc(brokers, func(a, b *brokerSpace) int {
 		return cmp.Compare(a.free-a.bytes, b.free-b.bytes)
 	})
-	// If every broker has all partitions, the operator has checked the closer estimateSpace.
-	if !isEven && fullest.bytes > fullest.free {
+	if fullest.bytes > fullest.free {
 		return nil, fmt.Errorf("%w: broker %d needs %d MiB, but has %d MiB free. The largest "+
 			"partition, %d of topic %s, has %d MiB. Restore with a larger spec.storage.size",
 			errNoSpace, fullest.id, fullest.bytes>>20+1, fullest.free>>20,
@@ -85,7 +76,7 @@ func place(sizes []partitionSize, brokers []*brokerSpace) (placement, error) {
 	return result, nil
 }
 
-// chooseBrokers returns the brokers for one partition, the one with the fewest leaders first.
+// chooseBrokers returns the brokers for one partition, the one that leads the least first.
 func chooseBrokers(partition partitionSize, brokers []*brokerSpace) []*brokerSpace {
 	ranked, inRack := slices.Clone(brokers), map[string]int{}
 	shortage := func(it *brokerSpace) int64 { return max(0, it.bytes+partition.Bytes-it.free) }

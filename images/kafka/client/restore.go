@@ -1,27 +1,20 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math"
-	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
-
-const flushBytes = 900 << 10
 
 // While a topic is loaded, it accepts every record unchanged and deletes none. Each replica
 // flushes the records before they are acknowledged.
@@ -35,351 +28,169 @@ var loadingConfigs = map[string]string{
 	"message.timestamp.after.max.ms":  strconv.Itoa(math.MaxInt64),
 }
 
-// Indexed by the codec's number in a record batch.
-var codecs = []kgo.CompressionCodec{
-	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(),
-	kgo.ZstdCompression(),
+// A restore is one call of the verb `restore`. The part `begin` creates the topics, `load` fills
+// them from all brokers, and `end` gives them their settings.
+type restore struct {
+	*setCall
+	*index
+	cluster clusterInfo
+	files   *fileReader
 }
 
-type restoredPartition struct {
-	partitionKey
-	number int64
-	// The first and the next offset in this cluster, and the source's offset after the last record.
-	start, end, sourceEnd int64
-	commits               []*groupOffset
-}
-
-// A gap is a record whose offset at the source does not follow that of the previous record.
-type gap struct{ Partition, SourceOffset, Offset int64 }
-
-// A loader produces the records of a backup into a running cluster. Kafka assigns consecutive
-// offsets, so records after a gap are renumbered and the offsets of groups are translated.
-type loader struct {
-	client  *kgo.Client
-	admin   *kadm.Client
-	options struct {
-		Brokers     int
-		KeepExpired bool
-		MaxPadding  paddingBudget
-		// The time within which brokers save the start offsets of their partitions.
-		CheckpointMillis time.Duration
-		// The retention settings that topics inherit from this cluster's spec.config.
-		Retention map[string]string
-		// This cluster's spec.config.
-		Settings map[string]string
-	}
-	cluster   clusterInfo
-	placement placement
-	topics    map[string]topicInfo
-	// The timestamp of each topic's oldest record.
-	oldest     map[string]int64
-	partitions map[partitionKey]*restoredPartition
-	current    *restoredPartition
-	// Every transaction leaves a gap, so there can be too many for memory.
-	gaps *bufio.Writer
-	// The topics in which an offset differs from the source's.
-	renumbered     map[string]bool
-	paddingDeleted time.Time
-
-	producers map[byte]*kgo.Client
-	codec     byte
-	buffered  int
-	failure   *kgo.FirstErrPromise
-}
-
-func restore() error {
-	client, err := newLocalClient()
+func runRestorePart() error {
+	call, err := readSetCall()
 	if err != nil {
 		return err
+	} else if call.Plan == nil || call.Plan.Format != formatVersion {
+		return errUnknownFormat
 	}
-	gapFile, err := os.CreateTemp("/data", "restore-offsets")
-	if err != nil {
+	r := &restore{setCall: call, cluster: call.Plan.Cluster}
+	r.files = &fileReader{call.input, call.output}
+	if r.index, err = r.files.readIndex(call.Files, "commit."+call.Plan.Coordinator); err != nil {
 		return err
 	}
-	os.Remove(gapFile.Name())
-	l := &loader{
-		client: client, admin: kadm.NewClient(client), gaps: bufio.NewWriter(gapFile),
-		topics: map[string]topicInfo{}, oldest: map[string]int64{},
-		partitions: map[partitionKey]*restoredPartition{}, producers: map[byte]*kgo.Client{},
-		failure: &kgo.FirstErrPromise{}, renumbered: map[string]bool{},
+	r.preferLongerRetention()
+	return call.run(map[string]setPart{"begin": r.begin, "load": r.load, "end": r.end})
+}
+
+func (r *restore) begin() (map[string]any, error) {
+	if err := r.restoreSettings(); err != nil {
+		return nil, fmt.Errorf("cannot restore the cluster-wide broker settings: %w", err)
 	}
-	if err := readOptions(&l.options); err != nil {
-		return err
+	var placed placement
+	if err := retry(func() (err error) { placed, err = r.placePartitions(); return }); err != nil {
+		return nil, err
 	}
-	if err := readFrames(os.Stdin, l.load); err != nil {
-		return err
-	}
-	if err := errors.Join(l.flush(), l.gaps.Flush()); err != nil {
-		return err
-	}
-	// Until that checkpoint, a crash of all replicas would make the padding visible again.
-	time.Sleep(time.Until(l.paddingDeleted.Add(l.options.CheckpointMillis * time.Millisecond)))
-	if err := retry(l.verifyOffsets); err != nil {
-		return err
-	}
-	if err := l.commitOffsets(io.NewSectionReader(gapFile, 0, math.MaxInt64)); err != nil {
-		return err
-	}
-	factors, expired := map[string]int{}, []string{}
-	for name, topic := range l.topics {
-		var hasExpired bool
-		err := retry(func() (err error) { hasExpired, err = l.configure(topic); return err })
-		if err != nil {
-			return fmt.Errorf("cannot restore the settings of topic %s: %w", name, err)
+	for _, topic := range r.Topics {
+		if err := retry(func() error { return r.createTopic(topic, placed) }); err != nil {
+			return nil, fmt.Errorf("cannot create topic %s: %w", topic.Name, err)
 		}
-		if factors[name] = topic.Factor; hasExpired {
-			expired = append(expired, name)
-		}
+		r.files.reportProgress()
 	}
-	return writeResult(map[string]any{
-		"Factors": factors, "Expired": expired, "Renumbered": l.renumbered,
-		"Access": l.cluster.Access, "Omitted": l.cluster.Omitted,
+	var loaders []int32
+	for _, member := range r.brokerMembers() {
+		loaders = append(loaders, r.options.Brokers[member])
+	}
+	return map[string]any{"Loaders": loaders}, retry(func() (err error) {
+		if r.topics, err = r.listTopics(); err != nil {
+			return err
+		} else if err = r.requireAllTopics(); err == nil {
+			_, _, err = r.readBounds() // fails until every partition has a leader
+		}
+		return err
 	})
 }
 
-func (l *loader) load(kind byte, content []byte) error {
-	switch kind {
-	case clusterFrame:
-		if json.Unmarshal(content, &l.cluster) != nil {
-			return errCorrupt
-		}
-		if err := l.restoreSettings(); err != nil {
-			return fmt.Errorf("cannot restore the cluster-wide broker settings: %w", err)
-		}
-		return retry(l.placePartitions)
-	case topicFrame:
-		var topic topicInfo
-		if json.Unmarshal(content, &topic) != nil || strings.HasPrefix(topic.Name, "__backlot_") {
-			return errCorrupt
-		}
-		if err := retry(func() error { return l.createTopic(topic) }); err != nil {
-			return fmt.Errorf("cannot create topic %s: %w", topic.Name, err)
-		}
-		l.topics[topic.Name] = topic
-		for index := range int32(topic.Partitions) {
-			if key := (partitionKey{topic.Name, index}); l.partitions[key] == nil {
-				number := int64(len(l.partitions))
-				l.partitions[key] = &restoredPartition{partitionKey: key, number: number}
-			}
-		}
-		return nil
-	case partitionFrame:
-		var info partitionInfo
-		if json.Unmarshal(content, &info) != nil || l.partitions[info.partitionKey] == nil {
-			return errCorrupt
-		}
-		return l.selectPartition(info)
-	case recordFrame:
-		return l.produce(content)
-	case commitFrame:
-		var commit groupOffset
-		if json.Unmarshal(content, &commit) != nil || l.partitions[commit.partitionKey] == nil {
-			return errCorrupt
-		}
-		partition := l.partitions[commit.partitionKey]
-		partition.commits = append(partition.commits, &commit)
-		return nil
-	}
-	return errCorrupt
-}
-
-func (l *loader) selectPartition(info partitionInfo) error {
-	l.current = l.partitions[info.partitionKey]
-	if l.options.MaxPadding.take(info.Start) > 0 {
-		if err := l.flush(); err != nil {
-			return err
-		}
-		if err := l.pad(l.current, info.Start); err != nil {
-			return fmt.Errorf("cannot restore the first offset of partition %d of topic %s: %w",
-				info.Partition, info.Topic, err)
-		}
-	}
-	if info.End > l.current.end {
-		l.renumbered[info.Topic] = true
-	}
-	return l.useCodec(0)
-}
-
-func (l *loader) topicRequest(topic topicInfo) kmsg.CreateTopicsRequestTopic {
+func (r *restore) createTopic(topic topicInfo, placed placement) error {
 	it := kmsg.CreateTopicsRequestTopic{Topic: topic.Name, NumPartitions: -1, ReplicationFactor: -1}
 	for key, value := range loadingConfigs {
 		config := kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value}
 		it.Configs = append(it.Configs, config)
 	}
-	count, factor := int32(topic.Partitions), min(topic.Factor, l.options.Brokers)
-	for index := range count {
-		replicas := l.placement[partitionKey{topic.Name, index}]
-		if len(replicas) != factor { // Kafka places a topic that was created during the backup
-			it.NumPartitions, it.ReplicationFactor, it.ReplicaAssignment = count, int16(factor), nil
-			break
-		}
+	for index := range int32(topic.Partitions) {
 		it.ReplicaAssignment = append(it.ReplicaAssignment,
-			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: index, Replicas: replicas})
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{
+				Partition: index, Replicas: placed[partitionKey{topic.Name, index}],
+			})
 	}
-	return it
-}
-
-// createTopic creates a topic, or adds the partitions that it gained during the backup.
-func (l *loader) createTopic(topic topicInfo) error {
 	request := kmsg.NewPtrCreateTopicsRequest()
-	request.Topics = append(request.Topics, l.topicRequest(topic))
-	response, err := request.RequestWith(background, l.client)
+	request.Topics = append(request.Topics, it)
+	response, err := request.RequestWith(background, r.client)
 	if err == nil {
 		err = kerr.ErrorForCode(response.Topics[0].ErrorCode)
 	}
-	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
-		return err
-	}
-	known := l.topics[topic.Name].Partitions
-	if known == 0 || known == topic.Partitions {
+	if errors.Is(err, kerr.TopicAlreadyExists) {
 		return nil
-	}
-	results, err := l.admin.UpdatePartitions(background, topic.Partitions, topic.Name)
-	if err = cmp.Or(err, results.Error()); err != nil && !errors.Is(err, kerr.InvalidPartitions) {
-		return err
-	}
-	// New producers see the new partitions.
-	if err := l.flush(); err != nil {
-		return permanent{err}
-	}
-	for _, producer := range l.producers {
-		producer.Close()
-	}
-	clear(l.producers)
-	time.Sleep(time.Second)
-	return nil
-}
-
-// useCodec selects a producer. The previous one is flushed to preserve the order of records.
-func (l *loader) useCodec(codec byte) (err error) {
-	if codec != l.codec {
-		err, l.codec = l.flush(), codec
 	}
 	return err
 }
 
-func (l *loader) producer(codec byte) (_ *kgo.Client, err error) {
-	if l.producers[codec] == nil {
-		l.producers[codec], err = newLocalClient(
-			kgo.ProducerBatchCompression(codecs[codec]),
-			kgo.ProducerBatchMaxBytes(maxFrameBytes+1<<20),
-			kgo.RecordDeliveryTimeout(retryTimeout), kgo.UnknownTopicRetries(-1))
-	}
-	return l.producers[codec], err
-}
-
-func (l *loader) produce(content []byte) error {
-	record, codec, err := decodeRecord(content)
-	partition := l.current
-	if err != nil || partition == nil || record.Offset < partition.sourceEnd {
-		return errCorrupt
-	}
-	// A consumer may support only the codecs of the records that it has yet to read.
-	if int(codec) < len(codecs) {
-		if err := l.useCodec(codec); err != nil {
-			return err
+// requireAllTopics also removes other topics from the catalog.
+func (r *restore) requireAllTopics() error {
+	restored := kadm.TopicDetails{}
+	for _, topic := range r.Topics {
+		restored[topic.Name] = r.topics[topic.Name]
+		if len(restored[topic.Name].Partitions) != topic.Partitions {
+			return fmt.Errorf("the partitions of topic %s have not been created", topic.Name)
 		}
 	}
-	producer, err := l.producer(l.codec)
-	if err != nil {
+	r.topics = restored
+	return nil
+}
+
+// readTopics relies on `begin`, which has waited until all brokers know the topics.
+func (r *restore) readTopics() error {
+	metadata, err := r.admin.Metadata(background)
+	r.topics = metadata.Topics
+	return cmp.Or(err, r.requireAllTopics())
+}
+
+func (r *restore) end() (map[string]any, error) {
+	var ends offsets
+	err := retry(func() (err error) {
+		if err = r.readTopics(); err == nil {
+			ends, err = r.listOffsets(r.admin.ListEndOffsets)
+		}
+		if err == nil && ends.digest() != r.options.LoadedDigest {
+			err = errors.New("the partitions do not end at the offsets that were loaded, so a " +
+				"broker may have lost records. Restore again")
+		}
 		return err
+	})
+	if err != nil {
+		return nil, err
 	}
-	if record.Offset != partition.sourceEnd || partition.end == 0 {
-		binary.Write(l.gaps, binary.BigEndian, gap{partition.number, record.Offset, partition.end})
-		if record.Offset != partition.end {
-			l.renumbered[partition.Topic] = true
+	// Offsets can only shrink in a restore, so the last one shows whether any has changed.
+	var renumbered []string
+	for _, partition := range r.Partitions {
+		if ends[partition.partitionKey] != partition.End {
+			renumbered = append(renumbered, partition.Topic)
 		}
 	}
-	partition.end, partition.sourceEnd = partition.end+1, record.Offset+1
-	if millis := record.Timestamp.UnixMilli(); millis > 0 {
-		l.oldest[partition.Topic] = min(millis, cmp.Or(l.oldest[partition.Topic], millis))
-	}
-	if l.buffered += len(content); l.buffered > flushBytes {
-		if err := l.flush(); err != nil {
-			return err
-		}
-		l.buffered = len(content)
-	}
-	record.Topic, record.Partition = partition.Topic, partition.Partition
-	producer.Produce(background, record, l.failure.Promise())
-	return nil
-}
-
-func (l *loader) flush() error {
-	if producer := l.producers[l.codec]; producer != nil {
-		producer.Flush(background)
-	}
-	l.buffered = 0
-	if err := l.failure.Err(); err != nil {
-		return fmt.Errorf("cannot write the restored records: %w", err)
-	}
-	return nil
-}
-
-// commitOffsets moves each group to the first restored record that it had not consumed.
-func (l *loader) commitOffsets(gapFile io.Reader) error {
-	byNumber, translated := map[int64]*restoredPartition{}, map[*groupOffset]int64{}
-	for _, partition := range l.partitions {
-		byNumber[partition.number] = partition
-	}
-	for input := bufio.NewReader(gapFile); ; {
-		var next gap
-		if err := binary.Read(input, binary.BigEndian, &next); err == io.EOF {
-			break
-		} else if err != nil {
-			return err
-		}
-		for _, commit := range byNumber[next.Partition].commits {
-			if distance := commit.Offset - next.SourceOffset; distance >= 0 {
-				translated[commit] = next.Offset + distance
-			} else {
-				translated[commit] = min(translated[commit], next.Offset)
-			}
-		}
-	}
-	groups, isShare := map[string]kadm.Offsets{}, map[string]bool{}
-	for _, partition := range l.partitions {
-		for _, commit := range partition.commits {
-			offsets := groups[commit.Group]
-			offsets.Add(kadm.Offset{
-				Topic: commit.Topic, Partition: commit.Partition, Metadata: commit.Metadata,
-				At: min(max(translated[commit], partition.start), partition.end), LeaderEpoch: -1,
-			})
-			groups[commit.Group], isShare[commit.Group] = offsets, commit.IsShare
-		}
-	}
-	for group, offsets := range groups {
-		err := retry(func() error { return writeOffsets(l.admin, group, isShare[group], offsets) })
+	factors := map[string]int{}
+	for _, topic := range r.Topics {
+		factors[topicID(r.topics[topic.Name])] = topic.Factor
+		err := retry(func() error {
+			return replaceLoadingConfigs(r.admin, topic.Name, loadingConfigs, r.finalConfigs(topic))
+		})
 		if err != nil {
-			return fmt.Errorf("cannot restore the offsets of group %q: %w", group, err)
+			return nil, fmt.Errorf("cannot restore the settings of topic %s: %w", topic.Name, err)
 		}
+		r.files.reportProgress()
 	}
-	return nil
+	_, overridden := r.brokerSettings()
+	return map[string]any{
+		"Factors": factors, "Renumbered": slices.Compact(renumbered),
+		"Access": r.cluster.Access, "Omitted": append(r.cluster.Omitted, overridden...),
+	}, nil
 }
 
-// configure replaces loadingConfigs with the topic's own settings. It adds the source's retention
-// unless this cluster sets one. It reports whether retention will delete restored records.
-func (l *loader) configure(topic topicInfo) (hasExpired bool, err error) {
-	wanted, effective := map[string]string{}, map[string]string{}
+// finalConfigs are a topic's own settings, and the source's retention unless this cluster sets one.
+func (r *restore) finalConfigs(topic topicInfo) map[string]string {
+	wanted := map[string]string{}
 	maps.Copy(wanted, topic.Configs)
-	maps.Copy(effective, l.options.Retention)
 	for key, value := range topic.Inherited {
-		if _, isSet := effective[key]; !isSet {
+		if _, isSet := r.options.Retention[key]; !isSet {
 			wanted[key] = value
 		}
 	}
-	if l.options.KeepExpired {
+	if r.options.KeepExpired {
 		wanted["retention.ms"] = "-1"
 	}
-	err = replaceLoadingConfigs(l.admin, topic.Name, loadingConfigs, wanted)
-	maps.Copy(effective, wanted)
+	return wanted
+}
+
+// hasExpired reports whether retention will delete a restored record with the given timestamp.
+func (r *restore) hasExpired(topic topicInfo, millis int64) bool {
+	effective := map[string]string{}
+	maps.Copy(effective, r.options.Retention)
+	maps.Copy(effective, r.finalConfigs(topic))
 	retention, unset := strconv.ParseInt(effective["retention.ms"], 10, 64)
 	if unset != nil {
 		retention = (7 * 24 * time.Hour).Milliseconds()
 	}
-	oldest := l.oldest[topic.Name]
 	deletes := strings.Contains(cmp.Or(effective["cleanup.policy"], "delete"), "delete")
-	return deletes && oldest > 0 && retention >= 0 && retention < time.Now().UnixMilli()-oldest, err
+	return deletes && millis > 0 && retention >= 0 && retention < time.Now().UnixMilli()-millis
 }
 
 func replaceLoadingConfigs(

@@ -22,7 +22,9 @@ func TestPlacement(t *testing.T) {
 		{"empty partitions", "aaa", 1, []int64{0, 0, 0}, "[0][1][2]"},
 		{"racks", "aabb", 2, []int64{9, 9}, "[0 2][1 3]"},
 		{"a small rack", "aaab", 2, []int64{60, 60}, ""},
-		{"all partitions on each broker", "aa", 3, []int64{60, 60}, "[0 1][1 0]"},
+		{"all partitions on each broker", "aa", 3, []int64{40, 40}, "[0 1][1 0]"},
+		{"all partitions exceed each broker", "aa", 3, []int64{60, 60}, ""},
+		{"leaders by size", "aa", 2, []int64{60, 10, 10}, "[0 1][1 0][1 0]"},
 	} {
 		var brokers []*brokerSpace
 		for id, rack := range test.racks {
@@ -50,9 +52,10 @@ func TestAdministratorsRetention(t *testing.T) {
 	} {
 		key, longer, shorter := test[0], test[1], test[2]
 		for source, target := range map[string]string{longer: shorter, shorter: longer} {
-			l := loader{cluster: clusterInfo{Retention: map[string]string{key: source}}}
+			l := restore{setCall: &setCall{}}
+			l.cluster.Retention = map[string]string{key: source}
 			l.options.Retention = map[string]string{key: target}
-			l.restoreSettings()
+			l.preferLongerRetention()
 			if _, usesTarget := l.options.Retention[key]; usesTarget != (target == longer) {
 				t.Errorf("%s: %s was preferred to %s", key, shorter, longer)
 			}

@@ -233,7 +233,7 @@ func readRecords(ctx context.Context, leader *kgo.Broker, arguments []byte) (any
 		fields := map[string]any{"Offset": record.Offset, "Timestamp": millis}
 		found = append(found, fields)
 		if request.FirstOnly {
-			identity := fmt.Appendf(encodeRecord(record), "%d", record.ProducerID)
+			identity := fmt.Appendf(appendRecord(nil, record), "%d", record.ProducerID)
 			fields["Digest"] = fmt.Sprintf("%.16x", sha256.Sum256(identity))
 			break
 		}

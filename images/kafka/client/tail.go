@@ -159,7 +159,7 @@ func (s *spool) add(record *kgo.Record) {
 	if s.isFull {
 		return
 	}
-	content := encodeRecord(record)
+	content := appendRecord(nil, record)
 	header := spoolHeader{record.ProducerID, int64(len(content)), record.Attrs.IsTransactional()}
 	s.size += int64(binary.Size(header)) + header.Size
 	if s.isFull = s.size > s.limit; !s.isFull { // Flush reports errors

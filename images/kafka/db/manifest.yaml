@@ -4,11 +4,11 @@ version: 4.4.0 # The build reads the version from the engine.
 # Without `controller` members, each `data` member is both a broker and a controller. The leader is
 # the active controller.
 components:
-  - {name: controller, minimumMemoryBytes: 335544320, ids: {min: 1001, max: 1999},
+  - {name: controller, minimumMemoryBytes: 335544320, ids: {min: 10001, max: 10999},
      members: {min: 0, default: 0, max: 5, odd: true}}
-  - {name: data, minimumMemoryBytes: 335544320, ids: {min: 1, max: 999}, joins: controller,
-     members: {min: 1, default: 3, max: 99}}
-  - {name: mirror, minimumMemoryBytes: 335544320, ids: {min: 2001, max: 2999}, joins: data,
+  - {name: data, minimumMemoryBytes: 335544320, ids: {min: 1, max: 9999}, joins: controller,
+     members: {min: 1, default: 3, max: 999}}
+  - {name: mirror, minimumMemoryBytes: 335544320, ids: {min: 20001, max: 20999}, joins: data,
      stateless: true, members: {min: 0, default: 0, max: 1}}
 elections: engine
 # The quorum consists of a partition's replicas: three, or one per broker if there are fewer.
@@ -78,7 +78,7 @@ objects:
       partitions: {type: integer, minimum: 1, maximum: 10000,
                    description: "Number of partitions. It can only increase, which changes how keys
                      map to partitions"}
-      replicationFactor: {type: integer, minimum: 1, maximum: 99,
+      replicationFactor: {type: integer, minimum: 1, maximum: 999,
                           description: "Number of replicas of each partition. A change starts
                             to copy or delete replicas"}
     passThrough:
@@ -96,7 +96,7 @@ poll: {seconds: 15}
 backup:
   # Transactions are complete across partitions. Other writes are cut per partition (ADR 52).
   methods:
-    - {name: records, consistency: perShard, containsSecrets: false,
+    - {name: records, scope: files, consistency: perShard, containsSecrets: false,
        excludes: the original offsets of compacted and transactional topics}
   restorePhase: running
   restoreNeedsClientRestart: true # Leader epochs start again at zero.
@@ -114,7 +114,8 @@ resize: [cpu]
 verbs:
   found: {engine: running, timeoutSeconds: 60, long: true}
   link-seed: {engine: running}
-  restore: {engine: running}
+  backup: {timeoutSeconds: 1800}
+  restore: {engine: running, timeoutSeconds: 1800}
 passThrough:
   examples: {replica.fetch.max.bytes: "2097152", log.retention.hours: "72"}
   reserved: [
@@ -145,6 +146,9 @@ config:
   restore.maxPaddingRecords: {type: integer, apply: live, minimum: 0, default: 1000000000,
     description: "Number of empty records that a restore can write and delete, in total, so that
       partitions start at their original offsets."}
+  rebalance.bytesPerSecond: {type: bytes, apply: live, minimum: 0, default: 52428800,
+    description: "Rate at which each broker sends and receives the existing records of partitions
+      that move. 0 removes the limit."}
   # Backlot's defaults for these settings differ from Kafka's.
   sasl.enabled.mechanisms: {type: string, enum: [SCRAM-SHA-512, "SCRAM-SHA-512,PLAIN"],
     default: "SCRAM-SHA-512,PLAIN", description: "SASL mechanisms for clients. PLAIN sends the

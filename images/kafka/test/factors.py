@@ -3,6 +3,7 @@
 import os
 import sys
 import tempfile
+from unittest.mock import Mock
 
 scratch = tempfile.TemporaryDirectory()
 os.environ.update(DB_RESULT=f"{scratch.name}/result")
@@ -12,7 +13,7 @@ import replicas
 from replicas import reassign
 from state import CONFIGS, TOPIC, State
 
-settings = {}
+settings = {"rebalance.bytesPerSecond": "0"}
 replicas.settings = lambda typed: settings
 
 
@@ -30,6 +31,7 @@ class Records(State):
 
 
 objects.State = replicas.State = Records
+replicas.throttle, replicas.Usage.directories = Mock(), Mock(return_value=[])
 
 
 class Cluster:
@@ -50,10 +52,12 @@ class Cluster:
             for name, it in self.replicas.items()
         }
 
+    def reassignments(self):
+        return {}
+
     def call(self, _, **request):
         for topic in request.get("Topics", []):
             self.replicas[topic["Topic"]] = topic["Partitions"][0]["Replicas"]
-        return {"Topics": []}
 
     def scale(self, size, verb="rebalance"):
         """Returns the factors afterwards, or the result of a refusal."""

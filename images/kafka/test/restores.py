@@ -4,31 +4,23 @@
 group_offsets.py has made Kafka create its internal topics.
 """
 
-import os
 import re
-import tempfile
-from contextlib import contextmanager
 from pathlib import Path
 from threading import Event, Thread
 from time import sleep, time
 from unittest.mock import Mock
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Producer, TopicPartition
+from mover import MEMBER, Backup, clean_up, client, config, consumer, read
 
 import administration
-import backup
 from accounts import drop_passwords, set_passwords
 from acls import Acl, acls, create_acls, delete_acls
 from groups import read_groups, share_offsets, write_offsets
 from journal import Cluster, outlasts_default
-from kafka import DATA, KEY, RENUMBERED, UNRESTORED, Client
-from state import State
+from kafka import DATA, RENUMBERED, UNRESTORED, Client
 
 TEN_DAYS = {"retention.ms": "864000000"}
-MEMBER = {"bootstrap.servers": "localhost:9094", "security.protocol": "SSL", "log_level": 0}
-MEMBER |= {f"ssl.{it}.location": KEY for it in ("ca", "certificate", "key")}
-MEMBER["ssl.endpoint.identification.algorithm"] = "none"
-MEMBER["allow.auto.create.topics"] = False
 UNUSUAL = [(b"key", None, [("a", None)]), (None, b"", [("a", b""), ("a", b"1")]), (b"", b"x", None)]
 MANUAL_ACL = Acl("TOPIC", "secret", "PREFIXED", "User:app", "*", "READ", "DENY")
 MANUAL_SETTINGS = {"log.cleaner.min.compaction.lag.ms": "3600000", "max.connections.per.ip": "999"}
@@ -37,26 +29,6 @@ QUOTA = {
     "Entity": [{"Type": "client-id", "Name": None}],
     "Values": [{"Key": "producer_byte_rate", "Value": 1 << 30}],
 }
-os.environ["DB_SCRATCH"] = tempfile.mkdtemp(dir="/run/db")
-client = Client(seconds=30)
-identity = Path(DATA, "meta.properties").read_text("utf-8")
-os.environ["DB_SELF_NUMERIC_ID"] = re.search(r"node\.id=(\d+)", identity)[1]
-assert backup.checkpoint_millis(client) > 60000
-backup.checkpoint_millis = lambda _: 0  # no broker crashes in this test
-
-
-def consumer(group):
-    options = {"group.id": group, "enable.auto.commit": False, "enable.partition.eof": True}
-    return Consumer(MEMBER | options | {"queued.max.messages.kbytes": 1024})
-
-
-def read(topic):
-    reader, messages = consumer("reader"), []
-    reader.assign([TopicPartition(topic, 0, -2)])
-    while not (message := reader.poll(60)).error():
-        messages.append(message)
-    reader.close()
-    return messages
 
 
 def process():
@@ -81,15 +53,6 @@ def process():
     group.close()
 
 
-@contextmanager
-def redirected(descriptor):
-    saved = os.dup(descriptor)
-    os.lseek(stream.fileno(), 0, os.SEEK_SET)
-    os.dup2(stream.fileno(), descriptor)
-    yield
-    os.dup2(saved, descriptor)
-
-
 def renumbered():
     return {it for it in Path(RENUMBERED).read_text("utf-8").split() if it.startswith("t-")}
 
@@ -106,15 +69,13 @@ def queue_offsets():
     return share_offsets(cluster, "queue", read_groups(cluster)["queue"])
 
 
-def restore(retention, keep_expired="false", padding=100000):
+def restore_with(retention, keep_expired="false", padding=100000):
     """Returns the settings of a topic that inherited its retention, and the expired topics."""
-    backup.settings = lambda typed: {"restore.keepExpired": keep_expired}
-    backup.max_padding = lambda: padding
-    client.cluster_retention = lambda: retention
-    with redirected(0):
-        backup.load(client, State(client))
+    config.update({"restore.keepExpired": keep_expired, "restore.maxPaddingRecords": str(padding)})
+    Client.cluster_retention = lambda _: retention
+    warnings = " ".join(stored.restore())
     sleep(2)
-    return cluster.configs(["t-old"])["t-old"], State(client).read()["restore"]["expired"]
+    return cluster.configs(["t-old"])["t-old"], re.findall(r"\bt-\w+", warnings)
 
 
 def configure_manually(is_set):
@@ -162,20 +123,19 @@ assert cluster.configs_for(mirror_without_settings, ["t-old"]) == {"t-old": TEN_
 assert cluster.configs_for(cluster, ["t-old"]) == {"t-old": {}}
 assert not outlasts_default("retention.ms", "1000") and not outlasts_default("retention.bytes", "9")
 
-started, stop, stream = Event(), Event(), tempfile.TemporaryFile(dir="/data")
+started, stop = Event(), Event()
 (application := Thread(target=process, daemon=True)).start()
 assert started.wait(180)
-with redirected(1):
-    summary = backup.transfer("backup", {"Cluster": administration.export(client)})
-assert summary["IsSimultaneous"]
-one_copy, all_copies = (summary["Space"][f"{it}Bytes"] for it in ("unreplicated", "replicated"))
-assert one_copy > 0 and all_copies == factor * one_copy, summary
+stored = Backup(Backup())
+assert "warnings" not in stored.result, stored.result
+space = stored.result["output"]["restoreSpace"]
+assert space["replicatedBytes"] == factor * space["unreplicatedBytes"] > 0, space
 assert application.is_alive()
 stop.set()
 application.join()
 
 configure_manually(False)
-assert restore({}) == (TEN_DAYS, [])
+assert restore_with({}) == (TEN_DAYS, [])
 assert MANUAL_ACL in acls(client) and client.call("DescribeClientQuotas")["Entries"] == [QUOTA]
 restored = client.configs("BROKER", [""])[""].keys() & MANUAL_SETTINGS.keys()
 assert restored == {"log.cleaner.min.compaction.lag.ms"}, restored
@@ -199,17 +159,17 @@ assert [(it.key(), it.value(), it.headers()) for it in read("t-old")] == UNUSUAL
 assert {it.timestamp()[1] for it in read("t-old")} == {long_ago}
 assert cluster.configs(["t-state"])["t-state"] == TEN_DAYS | {"cleanup.policy": "compact"}
 # Each record keeps its codec.
-stored = b"".join(it.read_bytes() for it in Path(DATA, "t-mixed-0").glob("*.log"))
-assert b"plain" * 100 in stored and b"compressed" * 100 not in stored
+log = b"".join(it.read_bytes() for it in Path(DATA, "t-mixed-0").glob("*.log"))
+assert b"plain" * 100 in log and b"compressed" * 100 not in log
 
 # Without enough padding, partitions start at zero and the group's offset is translated.
-assert restore({"retention.ms": "86400000"}, padding=1) == ({}, ["t-old"])
+assert restore_with({"retention.ms": "86400000"}, padding=1) == ({}, ["t-old"])
 assert next_input() == (consumed - 2, consumed)
 assert queue_offsets() == {("t-input", 0): 698}
 assert renumbered() == {"t-input", "t-output", "t-purged", "t-state"}
-assert restore({"retention.ms": "86400000"}, keep_expired="true") == ({"retention.ms": "-1"}, [])
-os.remove(RENUMBERED)
-os.remove(UNRESTORED)
+assert restore_with({"retention.ms": "86400000"}, keep_expired="true") == (
+    {"retention.ms": "-1"},
+    [],
+)
 configure_manually(False)
-cluster.refresh()
-cluster.delete([it for it in cluster.topics if it.startswith("t-")])
+clean_up("t-")

@@ -11,9 +11,9 @@ scratch = tempfile.TemporaryDirectory()
 os.environ.update(DB_RESULT=f"{scratch.name}/result", DB_MEMBERS=os.devnull)
 os.environ.update(DB_SELF_NUMERIC_ID="0", DB_SELF_ID="m0", DB_SELF_COMPONENT="data")
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)) + "/../db/lib")
-import backup
 import maker
 import member
+import restore
 import sessions
 import shutdown
 from state import State
@@ -45,31 +45,35 @@ assert can_restart(3, 3) == (0, None)
 count, (warning,) = can_restart(3, 3, factor=3)
 assert count == 1 and "interrupts acks=all writes to topic orders" in warning
 
-# `health` reports the lowest limit that `render` accepts, even while Kafka is starting.
+# `render` accepts no less memory than `health` reports (client/health_test.go).
 member.settings = lambda *_, typed: {"heap": str(1 << 30)}
-member.Client = Mock(side_effect=ConnectionRefusedError)
-minimum = result(member.health)["output"]["minimumMemoryBytes"]
-assert minimum == (1 << 30) + member.OFF_HEAP_BYTES
+minimum = (1 << 30) + (192 << 20)
 os.environ.update(DB_MEMORY_BYTES=str(minimum - 1), DB_TLS="Disabled", DB_SECRETS=scratch.name)
 assert result(member.render)["error"]["code"] == "HeapTooLarge"
 
 # A restore flushes the volume before it records that it is loaded.
 calls = Mock()
-calls.client.topics.return_value = calls.client.brokers.return_value = {}
-backup.settings = lambda typed: {"restore.keepExpired": "false", "restore.maxPaddingRecords": "0"}
-summary = {"Factors": {}, "Expired": [], "Renumbered": {"orders": True}}
-backup.transfer = lambda *_: summary | {"Access": None, "Omitted": ["user legacy"]}
-backup.UNRESTORED = member.UNRESTORED = f"{scratch.name}/unrestored"
-backup.checkpoint_millis = Mock()
-backup.RENUMBERED = member.RENUMBERED = f"{scratch.name}/renumbered"
-with patch("subprocess.run", calls.run):
-    backup.load(calls.client, calls.state)
-assert [it[0] for it in calls.mock_calls[-3:]] == ["run", "client.topics", "state.write"]
-assert calls.run.call_args.args[0][0] == "sync"
+restore.settings = restore.checkpoint_millis = Mock()
+summary = {"Factors": {}, "Renumbered": ["orders"], "Access": None, "Omitted": ["user legacy"]}
+restore.run_part = lambda *_, **options: summary
+restore.UNRESTORED = f"{scratch.name}/unrestored"
+restore.RENUMBERED = f"{scratch.name}/renumbered"
+calls.state.section = lambda _: {"0": {"attempt": "a", "Digest": 0, "Expired": []}}
+progress = {"phase": "loading", "attempt": "a", "options": {"Loaders": [0]}}
+for part in restore.load, restore.end:
+    with patch("subprocess.run", calls.run):
+        part(calls.client, calls.state, progress)
+    assert [it[0] for it in calls.mock_calls[-2:]] == ["run", "state.write"]
+    assert calls.run.call_args.args[0][0] == "sync"
 
-# The status names the topics whose offsets have changed, and what was not restored.
-assert result(member.health)["warnings"][-1].endswith("changed the offsets of topic orders.")
-assert result(member.health)["warnings"][-2].endswith("includes user legacy.")
+# The report of an earlier attempt does not complete a restore.
+reply = result(lambda: restore.end(calls.client, calls.state, progress | {"attempt": "b"}))
+assert "have not loaded" in reply["error"]["message"]
+
+# `health` reads the topics whose offsets have changed, and what was not restored, from these files.
+for path, content in (restore.RENUMBERED, "orders\n"), (restore.UNRESTORED, "user legacy\n"):
+    with open(path, encoding="utf-8") as file:
+        assert file.read() == content
 
 # A deleted user's name is blocked until each registered broker has restarted.
 state, records = State(None), {}

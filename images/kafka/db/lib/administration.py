@@ -23,8 +23,9 @@ def per_broker_settings(client):
         except (OSError, Refused):  # a backup does not need every broker
             continue
         for key, it in configs.items():
-            # The image sets the keystore's location to reload certificates.
-            if it["Source"] == "DYNAMIC_BROKER_CONFIG" and "keystore.location" not in key:
+            # The image sets these to reload certificates and to throttle reassignments.
+            is_own = key.endswith(("keystore.location", "throttled.rate"))
+            if it["Source"] == "DYNAMIC_BROKER_CONFIG" and not is_own:
                 yield f"setting {key} of broker {number}"
 
 

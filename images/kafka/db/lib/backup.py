@@ -1,15 +1,13 @@
-"""Backs up and restores topics. `kafka-client` reads and writes the stream."""
+"""The parts of the verb `backup`. `kafka-client` reads the request and writes the data (ADR 75)."""
 
 import json
+import os
 import subprocess
-import sys
-from time import sleep
 
 import administration
-from kafka import DATA, PROGRAM, RENUMBERED, UNRESTORED, Client, is_internal, list_topics, session
+from kafka import PROGRAM, Client, list_topics, session
 from replicas import intended_factors
-from sdk import done, env, fail, settings, warn
-from state import State
+from sdk import done, env, fail, members, settings, warn
 
 NO_SPACE, UNKNOWN_FORMAT, UNSAFE = 20, 21, 22
 
@@ -38,71 +36,50 @@ def checkpoint_millis(client):
     return int(client.configs("BROKER", [number], [key])[number][key]["Value"]) + 5000
 
 
-def back_up():
+def run_part(command, **options):
+    """Runs this call's part of a backup set."""
+    brokers = {one[key]: one["number"] for one in members("data") for key in ("id", "name")}
+    common = {"Part": env["DB_PARAM_PART"], "Set": env.get("DB_PARAM_SET"), "Brokers": brokers}
+    common |= {"Self": int(env["DB_SELF_NUMERIC_ID"]), "MaxPadding": max_padding()}
+    return transfer(command, common | options)
+
+
+def skip_part(output=b""):
+    """Exits without any effect, but reads the request, so that the caller can finish sending it."""
+    while (data := os.read(0, 1 << 16)) and b"\n" not in data:
+        pass
+    if output:
+        os.write(1, output)
+    done()
+
+
+def begin():
     client = Client(seconds=20)
-    options = {"Factors": intended_factors(client), "Cluster": administration.export(client)}
-    summary = transfer("backup", options | {"MaxPadding": max_padding()})
+    run_part("backup", Factors=intended_factors(client), Cluster=administration.export(client))
+
+
+def commit():
+    if not (summary := run_part("backup")):  # only the coordinator has more data
+        return None
     if not summary["IsSimultaneous"]:
         warn(
             "The last backup found no instant at which no producer was committing. It contains "
             "only whole transactions, but each producer's last one is from a slightly different "
             "time. After a restore, records that one producer passed to another can be repeated."
         )
-    done(output={"position": f"{summary['Topics']} topics", "restoreSpace": summary["Space"]})
-
-
-def application_topics(client):
-    return {name: it["id"] for name, it in client.topics().items() if not is_internal(name)}
-
-
-def load(client, state):
-    # Deleting a topic also deletes the offsets that consumer groups have committed for it.
-    for topic_id in application_topics(client).values():
-        client.delete_topic(topic_id)
-    while application_topics(client):
-        sleep(0.2)
-    options = {"Brokers": len(client.brokers(True)), "Retention": client.cluster_retention()}
-    options["KeepExpired"] = settings(typed=False)["restore.keepExpired"] == "true"
-    options |= {"MaxPadding": max_padding(), "CheckpointMillis": checkpoint_millis(client)}
-    summary = transfer("restore", options | {"Settings": settings(typed=False)})
-    omitted = summary["Omitted"] or []
-    if access := summary["Access"]:  # after the records, because quotas also throttle the restore
-        administration.restore_access(client, access)
-        omitted += administration.restore_group_configs(client, access.get("groups", {}))
-    # `health` reports these lists, because this verb's warnings do not survive a restart.
-    for path, names in (RENUMBERED, summary["Renumbered"]), (UNRESTORED, omitted):
-        with open(path, "w", encoding="utf-8") as file:
-            file.writelines(f"{name}\n" for name in names or [])
-    # The records are flushed, but group offsets are not, and this broker may have the only copy.
-    subprocess.run(["sync", "-f", DATA], check=True)
-    ids = application_topics(client)
-    factors = {f"factor {ids[name]}": it for name, it in summary["Factors"].items()}
-    state.write(factors | {"restore": {"phase": "loaded", "expired": summary["Expired"]}})
-
-
-def restore():
-    client, part = Client(seconds=20), env["DB_PARAM_PART"]
-    state = State(client)
-    progress = state.read().get("restore", {})
-    if part not in ("backup", "end"):
-        fail(20, "UnknownPart", f"a Kafka backup has no part `{part}`")
-    if progress.get("phase") == "finished":
-        while sys.stdin.buffer.read(1 << 20):
-            pass
-        done()
-    if part == "backup":
-        if not progress and (topics := application_topics(client)):
-            why = f"cannot restore into a Database that already has {list_topics(topics)}"
-            fail(23, "NotEmpty", f"{why}. Restore into a new Database")
-        state.write({"restore": {"phase": "loading"}})
-        load(client, state)
-        done(True)
-    if progress.get("phase") != "loaded":
-        fail(30, "RestoreFailed", "cannot finish the restore: no complete backup was received")
-    if expired := progress["expired"]:
+    if topics := summary["ExpiredTombstones"]:
         warn(
-            f"Retention will delete old restored records from {list_topics(expired)}. To keep "
-            "them, restore again with restore.keepExpired: true."
+            f"A restore of the last backup can bring back deleted keys of {list_topics(topics)}, "
+            "because reading a partition took longer than delete.retention.ms. Raise that setting."
         )
-    state.write({"restore": {"phase": "finished"}})
-    done(True)
+    return {"position": f"{summary['Topics']} topics", "restoreSpace": summary["Space"]}
+
+
+def back_up():
+    part = env["DB_PARAM_PART"]
+    if part not in ("begin", "list", "file", "commit", "abort"):
+        fail(20, "UnknownPart", f"a Kafka backup has no part `{part}`")
+    # Dedicated controllers have no records, and a backup leaves nothing to clean up.
+    if env["DB_SELF_COMPONENT"] != "data" or part == "abort":
+        skip_part(b"[]" if part == "list" else b"")
+    done(output={"begin": begin, "commit": commit}.get(part, lambda: run_part("backup"))())

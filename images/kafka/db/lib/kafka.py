@@ -177,6 +177,17 @@ class Client:
         topics = self.topics().items() if self.knows_brokers else []
         return {(name, at): it for name, topic in topics for at, it in topic["partitions"].items()}
 
+    def reassignments(self):
+        """Returns the target replicas of the partitions that are moving, by (topic, index)."""
+        listed = self.call("ListPartitionReassignments", TimeoutMillis=4000)["Topics"]
+        return {
+            (topic["Topic"], it["Partition"]): [
+                node for node in it["Replicas"] if node not in it["RemovingReplicas"]
+            ]
+            for topic in listed
+            for it in topic["Partitions"]
+        }
+
     def create_topic(self, name, partitions, factor, configs):
         topic = {"Topic": name, "NumPartitions": partitions, "ReplicationFactor": factor}
         topic["Configs"] = [{"Name": key, "Value": value} for key, value in configs.items()]

@@ -1,18 +1,18 @@
-"""The verbs. Each call reads the current cluster state from the active controller."""
+"""The verbs except `role` and `health`. Each call reads the cluster state from the active
+controller."""
 
 import os
 from contextlib import suppress
-from time import monotonic, sleep, time
+from time import monotonic, sleep
 
-from kafka import DATA, INVALID_CONFIG, INVALID_REQUEST, KEY, OWN_TOPIC_PREFIX, RENUMBERED, WORKER
-from kafka import UNKNOWN_TOPIC, UNRESTORED, Client, Refused, list_topics, session, uuid
-from kafka import DECLARED, RETENTION, uuid_bytes, volume
+from kafka import DATA, DECLARED, INVALID_CONFIG, INVALID_REQUEST, KEY, OWN_TOPIC_PREFIX, RETENTION
+from kafka import UNKNOWN_TOPIC, WORKER, Client, Refused, list_topics, session, uuid, uuid_bytes
+from kafka import volume
 from sdk import done, env, fail, holds, later, member_key, members, memory, pending
-from sdk import refuse, request, risk, run, secret, settings, wait_for_room, warn
+from sdk import refuse, request, run, secret, settings, wait_for_room, warn
 
 SELF = int(env["DB_SELF_NUMERIC_ID"])
-OFF_HEAP_BYTES = 192 << 20  # for the JVM, the verbs and the agent
-RESTORE_WARNING_SECONDS = 7 * 24 * 3600
+OFF_HEAP_BYTES = 192 << 20  # for the JVM, the verbs and the agent; also in client/health.go
 present = members()
 joined = [one for one in present if one["state"] in ("joined", "leaving") or one["number"] == SELF]
 brokers = {one["number"]: one["state"] for one in present if one["component"] == "data"}
@@ -25,11 +25,11 @@ contact_points = [one for one in joined if one["number"] in brokers]
 contact_points = contact_points or [one for one in joined if one["number"] in controllers]
 
 
-def connect(among=contact_points, seconds=4):
+def connect():
     """Returns a client for the first member that reaches the active controller, and the quorum."""
-    for one in sorted(among, key=lambda one: one["number"] != SELF):
+    for one in sorted(contact_points, key=lambda one: one["number"] != SELF):
         try:
-            client = Client(one["name"], one["component"], seconds)
+            client = Client(one["name"], one["component"], 4)
             quorum = client.quorum()
             client.seconds = 25
             return client, quorum
@@ -38,27 +38,6 @@ def connect(among=contact_points, seconds=4):
     raise ConnectionError(
         "no member can reach an active controller. A majority of controllers must be running"
     )
-
-
-def observe(client):
-    """Returns the quorum state as this server sees it, and the IDs of the available nodes."""
-    if IS_BROKER:
-        return client.quorum(), client.brokers().keys()
-    _, quorum = connect([one for one in joined if one["number"] in controllers], 1)
-    return quorum, [vote["id"] for vote in quorum["voters"] if vote["up"]]
-
-
-def role():
-    if IS_MIRROR:
-        done(output={"role": "observer", "writable": False})
-    try:
-        client = Client(component=env["DB_SELF_COMPONENT"])
-        quorum, serving = observe(client)
-        writable = SELF in serving and not (env.get("DB_LINK_ROLE") and client.is_fenced())
-    except (OSError, Refused):
-        done(output={"role": "unknown", "writable": False})
-    name = "leader" if quorum["leader"] == SELF else "follower"
-    done(output={"role": name, "writable": writable, "term": quorum["epoch"]})
 
 
 def restart_outage(partitions):
@@ -74,101 +53,6 @@ def restart_outage(partitions):
 
 def default_factor():
     return min(3, max(1, sum(state != "leaving" for state in brokers.values())))
-
-
-def warn_of_stale_default():
-    """The active controller applies the default replication factor that it was started with."""
-    if settings(typed=False).get("default.replication.factor"):
-        return
-    with open("/run/db/server.properties", encoding="utf-8") as file:
-        if f"default.replication.factor={default_factor()}\n" not in file:
-            warn(f"Restart the database to make {default_factor()} the default replication factor.")
-
-
-def recent_lines(path):
-    with suppress(FileNotFoundError), open(path, encoding="utf-8") as file:
-        if time() < os.path.getmtime(path) + RESTORE_WARNING_SECONDS:
-            return file.read().splitlines()
-    return []
-
-
-def warn_of_restore():
-    if omitted := recent_lines(UNRESTORED):
-        warn(
-            "The restore omitted configuration that an administrator had set. Recreate what "
-            f"{UNRESTORED} on this member lists, then delete that file. It includes "
-            f"{', '.join(omitted[:5])}."
-        )
-    if topics := recent_lines(RENUMBERED):
-        warn(
-            "Applications that store offsets outside Kafka can skip or repeat records. Reset "
-            f"them for the topics in {RENUMBERED} on this member, then delete that file. The "
-            f"restore or import changed the offsets of {list_topics(topics)}."
-        )
-
-
-def report(cluster, reason=None, message="", process="up"):
-    """Exits `health`. With a fixed heap, the operator must not lower the memory limit too far."""
-    heap = settings(typed=False)["heap"]
-    output = {"process": process, "cluster": cluster, "message": message}
-    output["ready"] = cluster in ("ok", "degraded", "partlyLost")
-    output["minimumMemoryBytes"] = int(heap or 0) + OFF_HEAP_BYTES
-    done(output=output | {"reasons": [reason] if reason else []})
-
-
-def health():
-    if IS_MIRROR:
-        report("ok") if os.path.exists(WORKER) else report("unknown", "Loading", "", "starting")
-    warn_of_restore()
-    try:
-        client = Client(component=env["DB_SELF_COMPONENT"])
-    except ConnectionRefusedError:
-        report(
-            "unknown",
-            "Loading",
-            "Kafka is loading its logs or waiting for the controller quorum",
-            "starting",
-        )
-    except OSError as error:
-        report("unknown", "NoAnswer", str(error), "hung")
-    try:
-        quorum, serving = observe(client)
-    except (OSError, Refused):
-        report(
-            "noQuorum",
-            "NoLeader",
-            "no active controller is reachable. A majority of controllers must be running",
-        )
-    if SELF not in serving:
-        report(
-            "unknown",
-            "Fenced",
-            "this Kafka node is not ready: it is fenced or behind on cluster metadata",
-        )
-    # Only one member needs to check all partitions.
-    partitions = client.partitions().items() if SELF == min(serving) else []
-    if len(brokers) > 1 and (outage := restart_outage(partitions)):
-        risk("restart", outage)
-    if IS_VOTER:
-        warn_of_stale_default()
-    lost = [topic for (topic, _), it in partitions if it["leader"] < 0]
-    if lost:
-        why = (
-            f"some partitions have no leader ({len(lost)} in total), including one of topic "
-            f"{lost[0]}"
-        )
-        report("partlyLost", "PartitionsOffline", why)
-    away = [vote["id"] for vote in quorum["voters"] if not vote["up"]]
-    if away:
-        report(
-            "degraded",
-            "MembersMissing",
-            f"the controllers with these node IDs are unreachable or lagging: {away}",
-        )
-    late = sum(len(it["isr"]) < len(it["replicas"]) for _, it in partitions)
-    if late:
-        report("degraded", "PartitionsUnderReplicated", f"{late} partitions are under-replicated")
-    report("ok")
 
 
 def prepare():
@@ -425,8 +309,9 @@ def can_disrupt():
 def apply_settings(client):
     """Applies live settings as dynamic cluster configs, which override server.properties."""
     wanted, changed = settings("live", typed=False), False
-    # Not settings of Kafka: a restore reads them from its own request.
-    image_settings = {key: wanted.pop(key) for key in list(wanted) if key.startswith("restore.")}
+    # Not settings of Kafka: the verbs read them from their own requests.
+    own_keys = [key for key in wanted if key.startswith(("restore.", "rebalance."))]
+    image_settings = {key: wanted.pop(key) for key in own_keys}
     deadline = monotonic() + 15
     while True:
         values = {key: it["Value"] for key, it in client.configs("BROKER", [""])[""].items()}
@@ -575,9 +460,9 @@ def backup():
 
 
 def restore():
-    import backup
+    import restore as parts
 
-    backup.restore()
+    parts.restore()
 
 
 def import_step():

@@ -8,11 +8,16 @@ lack its factor (during moves, with too few brokers, or after a restore), the st
 
 from collections import Counter
 
+import throttle
+from balance import Balance
 from kafka import by_topic, is_internal, list_topics
-from sdk import env, later, pending, refuse, settings, warn
+from sdk import env, fail, later, pending, refuse, settings, warn
 from state import MIN_IN_SYNC, TOPIC, State
+from usage import Usage
 
 DEFAULT = 3
+MAX_COPIES = 10  # to one broker at a time
+MAX_STEPS = 500  # in one call
 FACTOR_SETTINGS = {
     "__consumer_offsets": "offsets.topic.replication.factor",
     "__transaction_state": "transaction.state.log.replication.factor",
@@ -28,14 +33,7 @@ def configured_factor(key):
 
 def assignments(client):
     """Returns each partition's replicas after running moves, and the partitions that are moving."""
-    listed = client.call("ListPartitionReassignments", TimeoutMillis=4000)["Topics"]
-    moving = {
-        (topic["Topic"], it["Partition"]): [
-            node for node in it["Replicas"] if node not in it["RemovingReplicas"]
-        ]
-        for topic in listed
-        for it in topic["Partitions"]
-    }
+    moving = client.reassignments()
     return {key: it["replicas"] for key, it in client.partitions().items()} | moving, moving.keys()
 
 
@@ -43,6 +41,13 @@ def move(client, targets):
     entries = ((name, {"Partition": at, "Replicas": it}) for (name, at), it in targets.items())
     if targets:
         client.call("AlterPartitionAssignments", Topics=by_topic(entries), TimeoutMillis=4000)
+
+
+def move_throttled(client, usage, targets):
+    """Also removes the throttles of finished moves."""
+    limit = int(settings(typed=False)["rebalance.bytesPerSecond"])
+    throttle.update(client, usage, limit, client.reassignments() | targets)
+    move(client, targets)
 
 
 def intended_factors(client, assignment=None, broker_count=None):
@@ -101,20 +106,15 @@ def wanted_factors(client, state, brokers, assignment):
 
 
 def set_factor(client, name, factor):
-    """Starts adding or removing replicas of one topic. Existing replicas stay where they are."""
-    now, _ = assignments(client)
+    """Starts adding or removing replicas of one topic. Available replicas stay where they are."""
+    (now, _), usage = assignments(client), Usage(client)
     racks = {number: one["rack"] for number, one in client.brokers().items()}
-    load, targets = Counter(node for nodes in now.values() for node in nodes), {}
-    for key, old in now.items():
-        if key[0] == name and len(old) != factor:
-            # An unavailable broker is dropped first.
-            new = sorted(old, key=lambda node: node not in racks)[:factor]
-            while len(new) < factor and (free := racks.keys() - set(new)):
-                used = [racks.get(node) for node in new]
-                new.append(min(free, key=lambda node: (used.count(racks[node]), load[node])))
-                load[new[-1]] += 1
-            targets[key] = new
-    move(client, targets)
+    balance = Balance(now, racks, usage)
+    keys = [key for key in balance.weights if key[0] == name and len(now[key]) != factor]
+    if not all(balance.resize(key, factor) for key in keys):
+        why = f"the brokers have no room for {factor} replicas of topic {name}"
+        fail(30, "NoRoom", f"{why}. Increase spec.storage.size, or add members")
+    move_throttled(client, usage, {key: balance.targets[key] for key in keys})
 
 
 def repair_state_topic(client, assignment, stay):
@@ -142,9 +142,31 @@ def clear_factors(client, state, factors, broker_count):
     state.write({f"factor {it}": None for it in state.section("factor").keys() - needed})
 
 
+def describe_unplaced(key, usage):
+    partition = f"partition {key[1]} ({usage.sizes.get(key, 0) >> 20} MiB)"
+    return f"topic {key[0]}", f"no remaining broker in a suitable zone has room for {partition}"
+
+
+def next_steps(steps, now, moving):
+    """Limits the concurrent copies. `moving` has the brokers that are copying each partition. A
+    step that replaces such a move is always included."""
+
+    def copies(key):
+        return set(steps[key]) - set(now[key])
+
+    chosen = {key: it for key, it in steps.items() if key in moving}
+    busy = Counter(node for key in moving for node in moving[key])
+    for key in steps:
+        has_slot = all(busy[node] < MAX_COPIES for node in copies(key))
+        if key not in chosen and has_slot and len(chosen) < MAX_STEPS:
+            chosen[key] = steps[key]
+            busy.update(copies(key))
+    return chosen
+
+
 def reassign(client, brokers):
-    """Spreads replicas evenly over the brokers that stay and over their zones. A replica moves only
-    if that improves the balance, so this terminates. `brokers` maps node ids to member states."""
+    """Spreads replicas by size over the brokers that stay and over their zones. A replica moves
+    only if that improves the balance, so this terminates. `brokers` has the member states by ID."""
     stay = {number for number, state in brokers.items() if state == "joined"}
     racks = {number: one["rack"] for number, one in client.brokers().items()}
     if not stay <= racks.keys():
@@ -156,28 +178,26 @@ def reassign(client, brokers):
     (now, moving), state = assignments(client), State(client)
     repair_state_topic(client, now, stay)
     factors = wanted_factors(client, state, brokers, now)
-    load = Counter(node for nodes in now.values() for node in nodes)
-    leaders = Counter(nodes[0] for nodes in now.values())
-    steps = {}
-    for key, old in now.items():
-        load.subtract(old)
-        leaders.subtract(old[:1])
-        new = []
-        while len(new) < min(factors.get(key[0], len(old)), len(stay)):
-            used = [racks[node] for node in new]
-            rank = {node: (used.count(racks[node]), load[node], node not in old) for node in stay}
-            new.append(min(stay - set(new), key=rank.get))
-        new.sort(key=lambda node: (leaders[node], node != old[0]))
-        load.update(new)
-        leaders.update(new[:1])
-        if set(new) != set(old) or new[0] != old[0]:
-            steps[key] = new
+    usage = Usage(client)
+    balance = Balance(now, {node: racks[node] for node in stay}, usage)
+    wanted = {key: factors.get(key[0], len(now[key])) for key in balance.weights}
+    unplaced = [key for key, factor in wanted.items() if not balance.resize(key, factor)]
+    if unplaced and env["DB_VERB"] == "leave":
+        topic, reason = describe_unplaced(unplaced[0], usage)
+        refuse((topic, reason, "Increase spec.storage.size, or keep more members"))
+    balance.spread({*moving, *unplaced})
+    balance.spread_leaders({*moving, *unplaced})
+    steps = {key: balance.targets[key] for key in wanted if balance.targets[key] != now[key]}
     # A broker's metadata can still list the extra replicas of a move that has just ended.
     before = {key: len(now[key][: factors.get(key[0])]) for key in steps}
     if resized := {key[0] for key, it in steps.items() if len(it) != before[key]}:
         warn(f"Adjusting the replication factor of {list_topics(resized)} to the broker count.")
-    free = max(0, 20 - len(moving - steps.keys()))  # limits concurrent reassignments
-    move(client, dict(list(steps.items())[:free]))
-    if left := len(steps.keys() | moving):
-        pending(f"{left} partitions remain to be reassigned")
+    copying = {key: [it for it in now[key] if usage.missing(key, it)] for key in moving}
+    move_throttled(client, usage, next_steps(steps, now, copying))
+    if left := steps.keys() | moving:
+        remaining = sum(usage.missing(key, node) for key in left for node in balance.targets[key])
+        pending(f"{len(left)} partitions remain to be reassigned", remaining_bytes=remaining)
+    if unplaced:
+        topic, reason = describe_unplaced(unplaced[0], usage)
+        fail(30, "NoRoom", f"{topic} lacks a replica: {reason}. Increase spec.storage.size")
     clear_factors(client, state, factors, len(stay))

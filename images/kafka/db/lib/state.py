@@ -10,6 +10,8 @@ link ID        the newest epoch and role of a link
 copies         whether the mirror's worker may replicate
 copied         whether it has replicated since clients last wrote
 restore        the progress of a restore
+loaded N       the result of broker N's part of a restore
+throttled      the topics and brokers on which the image has set replication throttles
 import         whether an import is copying or has been opened
 """
 

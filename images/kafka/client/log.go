@@ -20,10 +20,10 @@ import (
 
 const (
 	// Kafka allocates producer IDs from zero upward, and never reaches this one.
-	importProducerID = 1 << 62
-	fetchBytes       = 900 << 10
-	workers          = 4
-	noEpoch          = -1
+	copyProducerID = 1 << 62
+	fetchBytes     = 900 << 10
+	workers        = 4
+	noEpoch        = -1
 	// Long enough for a leader election, and short enough to report an outage.
 	transientTimeout = 45 * time.Second
 )
@@ -43,7 +43,11 @@ func (start purgedError) Error() string {
 
 // retryTransient is like retry, but does not repeat a request that Kafka has rejected.
 func retryTransient(action func() error) error {
-	for deadline := time.Now().Add(transientTimeout); ; time.Sleep(100 * time.Millisecond) {
+	return retryTransientFor(transientTimeout, action)
+}
+
+func retryTransientFor(timeout time.Duration, action func() error) error {
+	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Millisecond) {
 		err := action()
 		if final, isFinal := err.(permanent); isFinal {
 			return final.error
@@ -85,7 +89,7 @@ func (c *catalog) log(key partitionKey) *partitionLog {
 }
 
 func (l *partitionLog) atLeader(request func(*kgo.Broker) error) error {
-	return retryTransient(func() error {
+	return retryTransientFor(cmp.Or(l.cluster.leaderTimeout, transientTimeout), func() error {
 		err := request(l.cluster.client.Broker(int(l.leader)))
 		if err == nil {
 			return nil
@@ -125,8 +129,7 @@ type page struct {
 	next    int64
 	// The leader epoch of the offset before next, or noEpoch.
 	epoch int32
-	// Whether compaction has removed records.
-	hasGaps bool
+	batchSummary
 }
 
 // read returns the first page of a range. It fails with errDiverged unless the log still has the
@@ -179,15 +182,14 @@ func (l *partitionLog) decode(
 		Offset: from, IsolationLevel: kgo.ReadCommitted(), KeepControlRecords: true,
 	}
 	bounded := l.cluster.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
-	var stored int64
-	fetched, next := kgo.ProcessFetchPartition(options, data, &limitedDecompressor{bounded, 0},
-		func(batch kgo.FetchBatchMetrics) { stored += int64(batch.NumRecords) })
+	fetched, next := kgo.ProcessFetchPartition(options, data, &limitedDecompressor{bounded, 0}, nil)
 	if fetched.Err != nil && !errors.Is(fetched.Err, bytes.ErrTooLarge) {
 		return page{}, fetched.Err
 	} else if next <= from && from < to {
 		return page{}, kerr.OffsetNotAvailable
 	}
-	result := page{next: min(next, to), epoch: noEpoch, hasGaps: stored < next-from}
+	result := page{next: min(next, to), epoch: noEpoch}
+	result.batchSummary = summarizeBatches(data.RecordBatches, from, result.next)
 	for _, record := range fetched.Records {
 		if record.Offset == result.next-1 {
 			result.epoch = record.LeaderEpoch
@@ -197,6 +199,12 @@ func (l *partitionLog) decode(
 		}
 	}
 	return result, nil
+}
+
+// Indexed by the codec's number in a record batch.
+var codecs = []kgo.CompressionCodec{
+	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(),
+	kgo.ZstdCompression(),
 }
 
 var compressors = sync.OnceValue(func() (all []kgo.Compressor) {
@@ -209,7 +217,7 @@ var compressors = sync.OnceValue(func() (all []kgo.Compressor) {
 
 func newBatch(records []*kgo.Record, codec kgo.CompressionCodecType) kmsg.RecordBatch {
 	batch := kmsg.RecordBatch{
-		Magic: 2, ProducerID: importProducerID, PartitionLeaderEpoch: noEpoch,
+		Magic: 2, ProducerID: copyProducerID, PartitionLeaderEpoch: noEpoch,
 		NumRecords: int32(len(records)), LastOffsetDelta: int32(len(records) - 1),
 		FirstTimestamp: records[0].Timestamp.UnixMilli(), MaxTimestamp: -1,
 	}
@@ -232,7 +240,7 @@ func newBatch(records []*kgo.Record, codec kgo.CompressionCodecType) kmsg.Record
 	return batch
 }
 
-// appendAt writes a batch if the log ends at the offset. All calls of the verb are one idempotent
+// appendAt writes a batch if the log ends at the offset. All callers are one idempotent
 // producer whose sequence numbers are the offsets, so Kafka ignores a repeated batch and rejects a
 // misplaced one. Transactions would do that too, but their markers would change all offsets.
 func (l *partitionLog) appendAt(offset int64, batch kmsg.RecordBatch) error {
@@ -240,7 +248,7 @@ func (l *partitionLog) appendAt(offset int64, batch kmsg.RecordBatch) error {
 	batch.FirstSequence = int32(offset & math.MaxInt32)
 	data := batch.AppendTo(nil)
 	binary.BigEndian.PutUint32(data[lengthAt:], uint32(len(data[lengthAt+4:])))
-	checksum := crc32.Checksum(data[checksumAt+4:], crc32.MakeTable(crc32.Castagnoli))
+	checksum := crc32.Checksum(data[checksumAt+4:], castagnoli)
 	binary.BigEndian.PutUint32(data[checksumAt:], checksum)
 	request := kmsg.NewPtrProduceRequest()
 	request.Acks = -1
