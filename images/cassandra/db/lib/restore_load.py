@@ -69,10 +69,9 @@ class Table:
             first, last = contents["tokens"]
             if not (wanted := intersect(ranges.get(file["member"], []), [(first - 1, last)])):
                 continue
-            components = contents["components"].items()
-            sstable = sstables.SSTable(
-                {name: FileRange(file, *it, progress.note_work) for name, it in components}
-            )
+            stored = contents["components"].items()
+            components = {name: FileRange(file, *it, progress.note_work) for name, it in stored}
+            sstable = sstables.SSTable(version, components)
             for excerpt in sstable.excerpts(wanted):
                 sstable.write(excerpt, directory / f"{version}-{next(GENERATIONS)}-big")
                 total += sstable.streamed_bytes(excerpt)

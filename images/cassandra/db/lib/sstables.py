@@ -8,6 +8,7 @@ import re
 from bisect import bisect_right
 from collections import namedtuple
 from struct import pack, unpack
+from zlib import crc32
 
 from cassandra.murmur3 import murmur3
 from token_ranges import MAX_TOKEN, MIN_TOKEN
@@ -19,6 +20,7 @@ SUMMARY_HEADER_BYTES = 24
 # Precedes the data of an excerpt. Cassandra would send an excerpt that starts at position 0 as an
 # entire SSTable, with its incomplete index. Otherwise, the receiver builds all components.
 PADDING = bytes(8)
+NO_POSITION = pack(">qi", -1, 0)
 
 # `position` is an offset in the uncompressed data. After the last partition, `key` is None.
 Partition = namedtuple("Partition", "token key position")
@@ -64,19 +66,45 @@ def token_bounds(read_summary, size):
     return [token_of(it) for it in keys]
 
 
-def max_timestamp(read_statistics):
-    cursor = Cursor(read_statistics, 8 + 2 * 8 + 4)  # the offset in the third entry of the contents
-    cursor.offset = cursor.number(4)
+def open_statistics(read):
+    """Returns the bounds of the third part of Statistics.db, and a cursor after its histograms."""
+    start, following = (Cursor(read, 12 + 8 * part).number(4) for part in (2, 3))
+    cursor = Cursor(read, start)
     for _histogram in range(2):
         cursor.take(16 * cursor.number(4))
+    return start, following - 4, cursor  # a checksum ends each part
+
+
+def max_timestamp(read_statistics):
+    _, _, cursor = open_statistics(read_statistics)
     cursor.take(12 + 8)  # a commit log position and the minimum timestamp
     return unpack(">q", cursor.take(8))[0]
 
 
+def without_repair_state(statistics, version):
+    """Marks the data as unrepaired, as `nodetool import` does. Cassandra would not merge the copies
+    of replicas that differ in the state of an incremental repair."""
+    data = bytearray(statistics)
+    start, end, cursor = open_statistics(lambda offset, length: data[offset : offset + length])
+    last_position = cursor.take(12)  # in the commit log
+    cursor.take(44)  # timestamps, deletion times, TTLs, the compression ratio, a histogram's limit
+    cursor.take((12 if version == "oa" else 16) * cursor.number(4) + 4)  # the histogram, the level
+    data[cursor.offset : cursor.offset + 8] = bytes(8)  # the time of the repair
+    # The optional ID of a running repair follows the commit log intervals, which can be empty.
+    flag = data.rindex(last_position, cursor.offset, end) + 12
+    if last_position == NO_POSITION != data[flag - 24 : flag - 12]:
+        flag += 4  # the match is the lower bound, and the number of intervals follows
+    if data[flag]:
+        data[flag:end] = bytes(1) + data[flag + 17 : end] + bytes(16)
+    data[end : end + 4] = pack(">I", crc32(data[start:end]))
+    return data
+
+
 class SSTable:
-    def __init__(self, components):
+    def __init__(self, version, components):
         """Each component has a `size`, and the methods `read` and `copy`."""
-        self.components, summary = components, Cursor(components[SUMMARY].read, 4)
+        self.version, self.components = version, components
+        summary = Cursor(components[SUMMARY].read, 4)
         self.sample_count, self.sample_bytes = summary.number(4), summary.number(8)
         # Uncompressed data is treated as chunks of one byte.
         self.chunk_length, self.length = 1, components[DATA].size
@@ -158,7 +186,8 @@ class SSTable:
             file.write(PADDING)
             self.components[DATA].copy(start, end - start, file)
         with open(f"{prefix}-{STATISTICS}", "wb") as file:
-            file.write(self.components[STATISTICS].read(0, self.components[STATISTICS].size))
+            statistics = self.components[STATISTICS].read(0, self.components[STATISTICS].size)
+            file.write(without_repair_state(statistics, self.version))
         with open(f"{prefix}-{INDEX}", "wb") as file:
             for _, key, position in (it.first for it in excerpt):
                 # The position as a variable-length number of nine bytes, and no row index.
