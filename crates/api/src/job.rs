@@ -25,8 +25,6 @@ pub const KEYS: &str = "keys.json";
 pub const TOKEN: &str = "token";
 /// Mount path of a store's PersistentVolumeClaim.
 pub const CLAIM: &str = "/backlot/store";
-/// Directory of a backup repository in which running restores keep their leases.
-pub const LEASES: &str = "restores";
 /// File to which a backup or restore pod writes its [`Outcome`]. Kubernetes truncates it to 4096
 /// bytes.
 pub const OUTCOME: &str = "/dev/termination-log";

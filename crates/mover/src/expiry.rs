@@ -30,7 +30,10 @@ pub(crate) fn maintain(
     let own = own_backups(access, repository, request)?;
     let leased = lease::leased_snapshots(&access.store, now)?;
     repository.forget(&expired(&own, &leased, request, false, now))?;
-    repository.prune()?;
+    // A running restore has loaded the index, so its data must stay in the same packs.
+    if leased.is_empty() {
+        repository.prune()?;
+    }
     ensure!(
         !has_foreign_backups(access, repository, request)?,
         "old log segments cannot be deleted, because the store has backups of an earlier \
@@ -53,8 +56,8 @@ pub(crate) fn free_space(
         repository is missing",
     )?;
     let own = own_backups(access, &repository, request)?;
+    let leased = lease::leased_snapshots(&access.store, now)?;
     if let Some(newest) = own.last().filter(|_| request.keep.is_some()) {
-        let leased = lease::leased_snapshots(&access.store, now)?;
         let expired = expired(&own, &leased, request, is_over_quota, now);
         let discards_log = is_over_quota
             && leased.is_empty()
@@ -73,7 +76,11 @@ pub(crate) fn free_space(
         }
         cut_log(access, &repository)?;
     }
-    repository.prune_now()
+    if leased.is_empty() {
+        repository.prune_now()
+    } else {
+        repository.delete_unused_packs()
+    }
 }
 
 fn may_expire(backup: &Snapshot, request: &BackupRequest) -> bool {

@@ -8,13 +8,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
-use backlot_api::job::LEASES;
 use jiff::Timestamp;
 
 use crate::progress::repeat_during;
 use crate::store::Store;
 use crate::{Surroundings, format_error};
 
+const LEASES: &str = "restores";
 const RENEWAL_INTERVAL: Duration = Duration::from_hours(1);
 /// Seconds after which the lease of a restore that has crashed ends.
 const LEASE_SECONDS: i64 = 86_400;

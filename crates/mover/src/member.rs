@@ -48,7 +48,7 @@ const VERB_TIMEOUT: Duration = Duration::from_hours(25);
 /// Timeout for the next bytes of a backup. The engine may run a checkpoint before it sends any.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(30);
 /// Maximum size of a response other than backup data or a log segment.
-const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 2 << 20;
 
 /// A callback that writes a verb's input stream.
 pub type Input<'a> = &'a mut (dyn FnMut(&mut dyn io::Write) -> Result<()> + Send);
@@ -349,7 +349,10 @@ impl Member for Agent {
         let (response, connection) = self.wait(RESPONSE_TIMEOUT, sent)?;
         Ok(Exchange {
             input: Box::new(input),
-            output: self.download(response, VERB_TIMEOUT),
+            output: Box::new(Chunks {
+                body: self.download(response, VERB_TIMEOUT),
+                unread: Some(0),
+            }),
             cancel: Arc::new(move || connection.abort()),
         })
     }
@@ -516,6 +519,45 @@ impl Stream for Download {
             .as_ref()
             .context("the data stream ended without a result from the image's command")?;
         output(&BASE64.decode(report)?)
+    }
+}
+
+/// The response to a call of a backup set: chunks that each start with their length as eight
+/// big-endian bytes, an empty chunk, and the report.
+struct Chunks {
+    body: Box<dyn Stream>,
+    /// Bytes left in the current chunk. `None` after the empty chunk.
+    unread: Option<u64>,
+}
+
+impl Read for Chunks {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let cut_off = || io::Error::other("the member's agent ended the call without a result");
+        if self.unread == Some(0) {
+            let mut prefix = [0; 8];
+            let read = self.body.read_exact(&mut prefix);
+            read.map_err(|it| match it.kind() {
+                io::ErrorKind::UnexpectedEof => cut_off(),
+                _ => it,
+            })?;
+            self.unread = Some(u64::from_be_bytes(prefix)).filter(|length| *length > 0);
+        }
+        let Some(unread) = self.unread.as_mut().filter(|_| !into.is_empty()) else {
+            return Ok(0);
+        };
+        let length = self.body.by_ref().take(*unread).read(into)?;
+        *unread -= length as u64;
+        (length > 0).then_some(length).ok_or_else(cut_off)
+    }
+}
+
+impl Stream for Chunks {
+    fn output(&mut self) -> Result<Value> {
+        ensure!(self.unread.is_none(), "the data was not read to its end");
+        let (mut limited, mut report) =
+            (self.body.by_ref().take(MAX_RESPONSE_BYTES as u64), vec![]);
+        limited.read_to_end(&mut report)?;
+        output(&report)
     }
 }
 

@@ -20,7 +20,8 @@ read -r input
 case $DB_PARAM_PART in
 begin) echo '"the plan"' ;;
 list) echo '[{"name": "rows", "bytes": 3000000}]' ;;
-file) cat $DB_ROOT/rows; sleep 0.3 ;;
+file) cat $DB_ROOT/rows; sleep 0.3
+  result '{"output": {"extents": ['$(seq -s , 50000)']}}'; exit 0 ;;
 commit) printf tail ;;
 esac"#;
 
@@ -117,6 +118,7 @@ fi"#;
     let read = |name| fs::read_to_string(member.path(name)).unwrap();
     assert!(read("got") == format!("{}tail", &read("rows")[5..]));
     assert!(read("input").contains(r#""plan":"the plan""#));
+    assert!(read("input").contains(",49999,50000]"));
     assert!(member.status().restored);
 }
 
@@ -137,7 +139,7 @@ fn a_request_outside_a_file_kills_the_verb() {
     let (member, mover) = backed_up();
     member.behave(
         "restore",
-        "echo $$ >$DB_ROOT/pid; echo rows 1 3000000; sleep 60",
+        "head -n 1 >/dev/null; echo $$ >$DB_ROOT/pid; echo rows 1 3000000; sleep 300",
     );
     let outcome = mover.restore();
     let is_reported = matches!(&outcome, Outcome::Failed(why) if why.contains("3000001 were"));

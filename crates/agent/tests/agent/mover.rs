@@ -72,6 +72,10 @@ fn a_backup_ends_with_an_outcome_trailer_and_its_data_is_not_logged() {
         trailer(&call(&mover, "backup", &json!({}), b""))["exit"],
         "unknown"
     );
+    let large = r#"result '{"output": {"position": "'$(seq -s x 1000)'"}}'"#;
+    member.behave("backup", &format!("{large}; exit 0"));
+    let refused = trailer(&call(&mover, "backup", &json!({}), b""));
+    assert_eq!(refused["exit"], "failed", "an output must not be dropped");
     assert!(member.log().contains("a note") && !member.log().contains("rows"));
 }
 
@@ -290,11 +294,14 @@ fn a_restore_into_a_running_cluster_times_out_only_without_progress() {
     let mut restoring = view(3, true);
     restoring.restoring = true;
     member.send_view(&restoring);
-    let exit = || trailer(&call(&mover, "restore", &json!({"part": "load"}), b""))["exit"].take();
+    let exits = |exit: &str| {
+        let response = call(&mover, "restore", &json!({"part": "load"}), b"");
+        response.body.contains(&format!(r#"{{"exit":"{exit}""#))
+    };
     member.behave("restore", "for i in $(seq 25); do echo; sleep 0.2; done");
-    assert_eq!(exit(), "done");
+    assert!(exits("done"));
     member.behave("restore", "sleep 60");
-    assert_eq!(exit(), "unknown");
+    assert!(exits("unknown"));
 }
 
 #[test]

@@ -103,8 +103,12 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     let account = format!("{ACCOUNT}.{}{tenant}", store.name_any());
     let secret = format!("{}{tenant}", store.spec.secret_ref.name);
     let (store, place) = (&store.spec, store.spec.location());
-    let is_archiver = matches!(task, Task::Archive(_));
-    let is_read_only = !is_archiver && !matches!(task, Task::Backup(..) | Task::Probe);
+    let is_read_only = match task {
+        Task::Archive(_) | Task::Backup(..) | Task::Probe => false,
+        // A restore writes a lease, but must not be able to modify another namespace's backups.
+        Task::Restore(cluster, _) => cluster.directory() != cluster.namespace,
+        Task::Verify(..) | Task::CheckPresence(..) | Task::List(_) => true,
+    };
     let password = matches!(task, Task::List(_)).then_some(&PASSWORD);
     let entries = place.credentials().iter().chain(password);
     let items: Vec<_> = entries
@@ -130,11 +134,6 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
             mount["mountPath"] = json!(format!("{}/{}", job::CLAIM, cluster.directory()));
         }
         mounts.push(mount);
-        if let Task::Restore(cluster, _) = task {
-            let leases = format!("{}/{}", cluster.repository, job::LEASES);
-            let path = format!("{}/{leases}", job::CLAIM);
-            mounts.push(json!({"name": "store", "mountPath": path, "subPath": leases}));
-        }
     }
     let container = json!({
         "image": image,

@@ -56,16 +56,20 @@ fn a_mover_gets_the_credentials_of_its_store_or_namespace_and_never_the_password
 }
 
 #[test]
-fn a_restore_can_write_only_its_lease_to_a_claim() {
-    let cluster = json!({
-        "namespace": "test", "uid": "1", "name": "copy", "repository": "shop/orders", "members": [],
-    });
-    let task = Task::Restore(read(cluster), Box::default());
-    let pod = pod(json!({"claimName": "store"}), "test", Work::Task(task));
-    let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array();
-    let writable = mounts.unwrap().iter().filter(|it| it["readOnly"] != true);
-    let paths: Vec<_> = writable.map(|it| &it["subPath"]).collect();
-    assert_eq!(paths, ["shop/orders/restores"]);
+fn a_restore_can_write_to_a_claim_only_in_its_own_namespace() {
+    for (namespace, is_read_only) in [("shop", false), ("test", true)] {
+        let cluster = json!({
+            "namespace": namespace, "uid": "1", "name": "copy", "repository": "shop/orders",
+            "members": [],
+        });
+        let task = Task::Restore(read(cluster), Box::default());
+        let pod = pod(json!({"claimName": "store"}), namespace, Work::Task(task));
+        let mounts = &pod["spec"]["containers"][0]["volumeMounts"];
+        // The kubelet could not create another directory on a read-only volume.
+        assert_eq!(mounts.as_array().unwrap().len(), 2);
+        assert_eq!(mounts[1]["subPath"], "shop");
+        assert_eq!(mounts[1]["readOnly"], is_read_only);
+    }
 }
 
 #[test]

@@ -376,7 +376,7 @@ impl Repository {
 
     /// Immediately deletes the restic pack files that no snapshot uses. Writes nothing, so it works
     /// on a full store.
-    fn delete_unused_packs(&self) -> Result<()> {
+    pub(crate) fn delete_unused_packs(&self) -> Result<()> {
         let mut unused = self.backend.files(FileType::Pack)?;
         let used = self.used_packs()?;
         unused.retain(|pack, _| !used.contains(&Some(*pack)));

@@ -275,3 +275,29 @@ fn a_postponed_end_does_not_repeat_the_load_of_a_running_cluster() {
         "one begin, two loads and three ends"
     );
 }
+
+#[test]
+fn packs_are_not_rewritten_during_a_restore() {
+    let data = noise(6, 9_000_000);
+    let fixture = Fixture::new();
+    fixture.set_data(&data);
+    fixture.back_up("one", 2).unwrap();
+    // The second backup uses only a part of the first one's pack.
+    fixture.set_data(&data[..4_000_000]);
+    fixture.back_up("two", 2).unwrap();
+    let indexes = || fixture.store.below("shop/orders/index").list().unwrap();
+    let before = indexes();
+    fixture.members[0].state().delays_end = true;
+    let during = std::thread::scope(|scope| {
+        scope.spawn(|| fixture.restore(json!({})).unwrap());
+        while fixture.members[0].state().received.is_empty() {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let during = fixture.back_up("three", 1).map(|_| indexes());
+        fixture.members[0].state().delays_end = false;
+        during.unwrap()
+    });
+    assert!(before.iter().all(|index| during.contains(index)));
+    fixture.back_up("four", 1).unwrap();
+    assert!(!before.iter().all(|index| indexes().contains(index)));
+}

@@ -43,9 +43,11 @@ use crate::runtime::{Runtime, disk, snapshot_source};
 const CHUNK_BYTES: usize = 64 << 10;
 /// A transfer without progress is aborted after this time, because the mover's node may be down.
 const STALL_TIMEOUT: Duration = Duration::from_mins(10);
-/// Maximum size in bytes of the verb output that is returned to a backup pod. The output must fit
-/// into an HTTP trailer.
-const OUTPUT_BYTES: usize = 2048;
+/// The same limit for the requests of a restore. The mover reads the next one only after it has sent
+/// the previous range, which can be large.
+const REQUEST_STALL_TIMEOUT: Duration = Duration::from_hours(24);
+/// Maximum size in bytes of a verb's output in an HTTP trailer.
+const TRAILER_OUTPUT_BYTES: usize = 2048;
 
 type Frames = mpsc::Sender<Frame<Bytes>>;
 
@@ -200,7 +202,10 @@ fn back_up(runtime: Rc<Runtime>, call: Call) -> io::Result<Response<Body>> {
             activity: &activity,
         };
         let called = runtime.call_with(&call, Some(data));
-        let sent = send(reader, &frames, || activity.notify_one());
+        let sent = send(reader, &frames, STALL_TIMEOUT, |chunk| {
+            activity.notify_one();
+            chunk
+        });
         let work = async { tokio::try_join!(async { Ok(called.await) }, sent) };
         let outcome = tokio::select! {
             done = work => done.ok(),
@@ -208,14 +213,18 @@ fn back_up(runtime: Rc<Runtime>, call: Call) -> io::Result<Response<Body>> {
             () = engine_stopping(&runtime) => None,
         };
         if let Some((outcome, ())) = outcome {
-            send_report(&outcome, &frames).await;
+            send_trailer(&outcome, &frames).await;
         }
     });
-    Ok(streamed_response(receiver))
+    let mut response = Response::new(Body::Frames(receiver));
+    let announced = HeaderValue::from_static(REPORT_TRAILER);
+    response.headers_mut().insert(TRAILER, announced);
+    Ok(response)
 }
 
 /// Runs one part of a backup set or of its restore. The verb reads the request body and writes the
-/// response body at the same time. Its outcome is sent as a trailer.
+/// response body at the same time. The response consists of chunks with a length prefix, so that the
+/// report can follow the data. It can be too large for a trailer.
 fn exchange(runtime: Rc<Runtime>, call: Call, mut body: Incoming) -> io::Result<Response<Body>> {
     let (own_end, verb_end) = std::os::unix::net::UnixStream::pair()?;
     own_end.set_nonblocking(true)?;
@@ -236,9 +245,18 @@ fn exchange(runtime: Rc<Runtime>, call: Call, mut body: Incoming) -> io::Result<
             Ok(outcome)
         };
         let responded = async {
-            let sent = send(reader, &frames, || activity.notify_one());
+            let stall_timeout = match call.verb {
+                Verb::Restore => REQUEST_STALL_TIMEOUT,
+                _ => STALL_TIMEOUT,
+            };
+            let sent = send(reader, &frames, stall_timeout, |chunk| {
+                activity.notify_one();
+                with_length_prefix(&chunk)
+            });
             let (outcome, ()) = tokio::try_join!(called, sent)?;
-            send_report(&outcome, &frames).await;
+            let report = serde_json::to_vec(&report(&outcome))?;
+            let end = [&with_length_prefix(&[]), &report[..]].concat();
+            let _ = timeout(stall_timeout, frames.send(Frame::data(end.into()))).await;
             Ok::<_, io::Error>(())
         };
         // A verb may request no data for hours, so only its own timeout applies here.
@@ -263,18 +281,23 @@ fn exchange(runtime: Rc<Runtime>, call: Call, mut body: Incoming) -> io::Result<
         // reset it, and the mover could lose the outcome.
         while let Ok(Some(Ok(_))) = timeout(STALL_TIMEOUT, body.frame()).await {}
     });
-    Ok(streamed_response(receiver))
+    Ok(Response::new(Body::Frames(receiver)))
 }
 
-fn streamed_response(frames: mpsc::Receiver<Frame<Bytes>>) -> Response<Body> {
-    let mut response = Response::new(Body::Frames(frames));
-    let announced = HeaderValue::from_static(REPORT_TRAILER);
-    response.headers_mut().insert(TRAILER, announced);
-    response
+fn with_length_prefix(chunk: &[u8]) -> Bytes {
+    [&(chunk.len() as u64).to_be_bytes(), chunk].concat().into()
 }
 
-async fn send_report(outcome: &Outcome, frames: &Frames) {
-    let encoded = serde_json::to_vec(&report(outcome)).map(|it| BASE64.encode(it));
+async fn send_trailer(outcome: &Outcome, frames: &Frames) {
+    let mut report = report(outcome);
+    if (report.output.as_ref()).is_some_and(|it| it.to_string().len() > TRAILER_OUTPUT_BYTES) {
+        report = Report {
+            exit: Exit::Failed,
+            output: None,
+            message: format!("the output of `backup` exceeds {TRAILER_OUTPUT_BYTES} bytes"),
+        };
+    }
+    let encoded = serde_json::to_vec(&report).map(|it| BASE64.encode(it));
     if let Ok(Ok(encoded)) = encoded.map(HeaderValue::try_from) {
         let mut trailers = HeaderMap::new();
         trailers.insert(REPORT_TRAILER, encoded);
@@ -288,10 +311,12 @@ async fn engine_stopping(runtime: &Runtime) {
     while runtime.state.borrow().is_running() && changed.changed().await.is_ok() {}
 }
 
+/// Sends everything from `from` as frames. `encode` receives each chunk that has been read.
 async fn send(
     mut from: impl AsyncRead + Unpin,
     frames: &Frames,
-    on_sent: impl Fn(),
+    stall_timeout: Duration,
+    encode: impl Fn(Bytes) -> Bytes,
 ) -> io::Result<()> {
     loop {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
@@ -301,9 +326,9 @@ async fn send(
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => return Ok(()),
             read => read?,
         };
-        let sent = timeout(STALL_TIMEOUT, frames.send(Frame::data(chunk.freeze()))).await?;
+        let frame = Frame::data(encode(chunk.freeze()));
+        let sent = timeout(stall_timeout, frames.send(frame)).await?;
         sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
-        on_sent();
     }
 }
 
@@ -378,10 +403,9 @@ async fn record_snapshot_use(runtime: &Runtime, how: String) -> io::Result<()> {
 }
 
 fn report(outcome: &Outcome) -> Report {
-    let output = outcome.result.output.clone();
     Report {
         exit: outcome.exit,
-        output: output.filter(|output| output.to_string().len() <= OUTPUT_BYTES),
+        output: outcome.result.output.clone(),
         message: match outcome.exit {
             Exit::Done => String::new(),
             _ => outcome.message(),
@@ -419,7 +443,9 @@ async fn log(
             // `Content-Length` lets the mover detect a truncated read.
             let length = file.metadata().await?.len();
             let (frames, receiver) = mpsc::channel(2);
-            tokio::task::spawn_local(async move { send(file, &frames, || ()).await });
+            tokio::task::spawn_local(
+                async move { send(file, &frames, STALL_TIMEOUT, |it| it).await },
+            );
             let mut response = Response::new(Body::Frames(receiver));
             let headers = response.headers_mut();
             headers.insert(hyper::header::CONTENT_LENGTH, length.into());
