@@ -262,6 +262,8 @@ func (b *backup) read(key partitionKey, offset, end int64, uncommitted bool, vis
 			}
 			if err == nil {
 				records, request.Offset = fetched, next
+			} else if now, unknown := b.listTopics(); unknown == nil && now[key.Topic].ID != topic.ID {
+				return permanent{errTopicGone}
 			} else if now, _ := b.admin.Metadata(background, key.Topic); now.Topics.Has(key.Topic) {
 				leader = now.Topics[key.Topic].Partitions[key.Partition].Leader
 			}

@@ -47,8 +47,7 @@ type importer struct {
 }
 
 func runImportStep() error {
-	// If the source's responses exhaust the memory, this process should end instead of the broker.
-	os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
+	yieldMemory()
 	client, err := newLocalClient()
 	if err != nil {
 		return err

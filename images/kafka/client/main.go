@@ -49,6 +49,11 @@ func main() {
 	}
 }
 
+// yieldMemory makes the kernel end this process, not the broker, if the memory is exhausted.
+func yieldMemory() {
+	os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
+}
+
 // memberTLS authenticates both sides with the members' key. Its certificates contain no host names.
 func memberTLS() (*tls.Config, error) {
 	pem, err := os.ReadFile(memberKey)

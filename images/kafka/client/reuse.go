@@ -150,14 +150,21 @@ func (c *catalog) compareEpochs(
 	for key, mark := range marks {
 		request.Add(key.Topic, key.Partition, mark.Epoch)
 	}
-	epochs, err := c.admin.OffsetForLeaderEpoch(background, request)
+	epochs, failure := c.admin.OffsetForLeaderEpoch(background, request)
+	current := sync.OnceValues(c.listTopics)
 	for key, mark := range marks {
 		found, isListed := epochs[key.Topic][key.Partition]
-		if !isListed || found.Err != nil {
-			return key.wrap(errors.Join(cmp.Or(found.Err, error(kerr.LeaderNotAvailable)), err))
-		} else if found.LeaderEpoch != mark.Epoch || found.EndOffset <= mark.Offset {
-			truncated[key] = true
+		isKnown := isListed && found.Err == nil
+		if isKnown && found.LeaderEpoch == mark.Epoch && found.EndOffset > mark.Offset {
+			continue
+		} else if now, err := current(); err != nil {
+			return err
+		} else if now[key.Topic].ID != c.topics[key.Topic].ID {
+			continue // the topic has been deleted since it was listed
+		} else if !isKnown {
+			return key.wrap(errors.Join(cmp.Or(found.Err, error(kerr.LeaderNotAvailable)), failure))
 		}
+		truncated[key] = true
 	}
 	return nil
 }

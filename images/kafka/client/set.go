@@ -75,6 +75,7 @@ type attributes struct {
 type setPart func() (map[string]any, error)
 
 func readSetCall() (*setCall, error) {
+	yieldMemory()
 	client, err := newLocalClient()
 	if err != nil {
 		return nil, err

@@ -128,3 +128,19 @@ sample = throttle.sample_writes({"time": 0, "sizes": {"t 0": 0}, "rates": {}}, {
 assert throttle.sample_writes(sample, {"t 0": 5})["rates"] == sample["rates"] == {"t 0": 3000}
 rates = throttle.broker_rates(1000, {("t", 0): ({1, 2}, {3})}, sample["rates"])
 assert rates == {"1": 7000, "2": 7000, "3": 4000}
+
+# A list of replicas that Kafka would reject as too long becomes a wildcard.
+for count, expected in (1, "0:3"), (9000, "*"):
+    client, copies = Mock(), {("t", index): ({1, 2}, {3}) for index in range(count)}
+    throttle.set_replicas(client, "t", throttle.topic_settings(copies)["t"])
+    values = client.alter_configs.call_args.args[2]
+    assert values["follower.replication.throttled.replicas"] == expected
+
+# A changed limit reaches the moves that continue in the background.
+throttle.JOB, throttle.LIMIT = f"{scratch.name}/job", f"{scratch.name}/limit"
+throttle.time, throttle.update = lambda: 0, Mock()
+throttle.Client = throttle.Usage = Mock()
+throttle.write_job({"limit": 1000})
+throttle.set_limit("5000")
+throttle.continue_job()
+assert throttle.update.call_args.args[2] == 5000

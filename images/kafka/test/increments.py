@@ -3,10 +3,12 @@
 import os
 import re
 from copy import deepcopy
+from threading import Event, Thread
 from time import sleep, time
 from urllib.request import urlopen
 
 from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from mover import MEMBER, Backup, Failed, brokers, clean_up, client, read
 
 from groups import read_groups, share_offsets, write_offsets
@@ -34,7 +36,7 @@ def write(name, records, partition=0):
 
 def contents():
     def fields(it):
-        return it.partition(), it.key(), it.value(), it.timestamp()
+        return it.partition(), it.key(), hash(it.value()), it.timestamp()
 
     found = {name: read(name, count) for name, count in TOPICS.items()}
     found = {name: sorted(map(fields, its), key=lambda it: it[0]) for name, its in found.items()}
@@ -92,9 +94,9 @@ def lose_records(stored):
 
 for topic in TOPICS:
     create(topic)
-writer = Producer(MEMBER | {"batch.size": 20000, "linger.ms": 1})
+writer = Producer(MEMBER | {"batch.size": 5000, "linger.ms": 1})
 for index in range(3):
-    write("i-log", [(None, b"<old>" + os.urandom(2000)) for _ in range(1000)], index)
+    write("i-log", [(None, b"<old>" + os.urandom(300)) for _ in range(1000)], index)
 for index in range(40):
     write("i-tiny", [(None, b"<old>")], index)
 for topic in TOPICS.keys() - {"i-log", "i-tiny"}:
@@ -121,7 +123,7 @@ expected, read_before = contents(), bytes_read()
 second = Backup(first)
 read_now, copied = bytes_read() - read_before, b"".join(second.copied.values())
 print(f"The second backup read {read_now:.0f} of {sum(map(len, first.copied.values()))} bytes.")
-assert read_now < 1_000_000 and b"<old>" not in copied and b"<aborted>" not in copied
+assert read_now < 200_000 and b"<old>" not in copied and b"<aborted>" not in copied
 assert spans(second, "i-log") == [(1000, 1005)] * 3 and spans(second, "i-table") == [(10, 12)]
 assert not Backup(second).plan["Files"]
 
@@ -162,6 +164,30 @@ assert not spans(third, "i-log") and not spans(third, "i-purged"), third.plan
 assert [spans(third, it)[0][0] for it in ("i-tombstone", "i-policy", "i-superseded")] == [0, 10, 0]
 latest, fourth = contents(), Backup(third)
 assert spans(fourth, "i-policy")[0][0] == 0 and spans(fourth, "i-log") == [(1005, 1006)]
+
+# Topics can be deleted at any moment of a backup.
+stop = Event()
+
+
+def create_and_delete():
+    admin = AdminClient(MEMBER)
+    for number in range(1000):
+        name = f"i-brief-{number}"
+        admin.create_topics([NewTopic(name, 1, 1)])[name].result()
+        write(name, [(None, b"<new>")])
+        sleep(1)
+        admin.delete_topics([name])[name].result()
+        if stop.is_set():
+            return
+
+
+(churn := Thread(target=create_and_delete, daemon=True)).start()
+began, chained = time(), fourth
+while time() < began + 15:
+    chained = Backup(chained)
+stop.set()
+churn.join()
+assert time() < began + 100, "a backup has waited for a deleted topic"
 
 # Each backup restores on its own.
 for stored, records in (second, expected), (third, latest), (fourth, latest):

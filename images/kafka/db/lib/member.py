@@ -349,7 +349,9 @@ def read_startup_settings(client):
 
 def reconfigure():
     from listeners import given_certificate, reload_certificate
+    from throttle import set_limit
 
+    set_limit(settings(typed=False)["rebalance.bytesPerSecond"])
     if not IS_BROKER:  # no client listeners, and the brokers apply the settings
         done(output={"certificate": given_certificate()})
     client = Client(seconds=10)

@@ -16,6 +16,8 @@ from state import State
 from usage import Usage
 
 JOB = "/data/replication-throttle"
+LIMIT = "/run/db/replication-limit"  # the current setting, for the program
+MAX_VALUE_BYTES = 30000  # Kafka rejects a setting of 32 KiB
 SIDES = "leader", "follower"
 SAMPLE_SECONDS = 10
 IDLE_SECONDS = 25  # without a call of the verb, after which the program takes over
@@ -69,8 +71,11 @@ def topic_settings(copies):
 
 
 def set_replicas(client, topic, entries):
-    key = "{}.replication.throttled.replicas"
-    values = {key.format(side): entries and ",".join(entries[side]) for side in SIDES}
+    values = {}
+    for side in SIDES:
+        value = entries and ",".join(entries[side])
+        is_too_long = len(value or "") > MAX_VALUE_BYTES
+        values[f"{side}.replication.throttled.replicas"] = "*" if is_too_long else value
     try:
         client.alter_configs("TOPIC", topic, values)
     except Refused as error:
@@ -126,8 +131,17 @@ def update(client, usage, limit, moves):
     record(topics.keys(), rates.keys() | (all_nodes & registered - hosts.keys()))
 
 
+def set_limit(limit):
+    """Passes a changed setting to the moves that no verb follows."""
+    with open(f"{LIMIT}.new", "w", encoding="utf-8") as file:
+        file.write(limit)
+    os.rename(file.name, LIMIT)
+
+
 def continue_job():
     job = read_job()
+    with suppress(FileNotFoundError), open(LIMIT, encoding="utf-8") as file:
+        job["limit"] = int(file.read())
     if 0 <= time() - os.path.getmtime(JOB) < IDLE_SECONDS:
         return
     for host in ["127.0.0.1", *job.get("hosts", [])]:
