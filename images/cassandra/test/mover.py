@@ -5,6 +5,7 @@ It runs the verbs directly, because the agent's `call` command does not pass str
 import json
 import os
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 ENGINE = os.environ["ENGINE"]
@@ -19,6 +20,16 @@ printf "$MEMBERS" > $DB_MEMBERS; echo '{"settings": {}}' > $DB_REQUEST; rm -f $D
 
 class Failure(Exception):
     pass
+
+
+def fails(text, function, *arguments, **options):
+    try:
+        function(*arguments, **options)
+    except Failure as error:
+        assert text in str(error), error
+    else:
+        sys.exit(f"expected the error: {text}")
+    print("ok", text, flush=True)
 
 
 class Ring:

@@ -113,7 +113,8 @@ class Archive:
     def add(self, sstable):
         """Returns the entry of `contents`. A corrupt SSTable could not be restored."""
         directory = ROOT / sstable["directory"] / "snapshots" / snapshots.tag(self.backup_set)
-        paths, components = component_paths(directory / sstable["name"]), {}
+        prefix = directory / sstable["name"]
+        paths, components = component_paths(prefix), {}
         for component, path in paths.items():
             name = f"{sstable['keyspace']}/{sstable['table']}/{path.name}"
             *components[component], checksum = self.add_component(path, name)
@@ -122,8 +123,10 @@ class Archive:
         with open(paths[SUMMARY], "rb") as summary:
             try:
                 tokens = sstables.token_bounds(sstables.reader(summary), components[SUMMARY][1])
+                # Only to check that a restore can parse the statistics.
+                sstables.without_repair_state(paths[STATISTICS].read_bytes(), prefix.name[:2])
             except ValueError as error:
-                reject(paths[SUMMARY], f"{error}. If this persists, run nodetool scrub")
+                reject(prefix, f"{error}. If this persists, run nodetool scrub")
         return {"tokens": tokens, "components": components}
 
     def close(self):

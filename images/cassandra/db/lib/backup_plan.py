@@ -1,5 +1,6 @@
 """The plan of a backup: the schema, the roles, and the replicas that provide each token range."""
 
+import backup_schema
 import cql
 import jmx
 import keyspaces
@@ -34,17 +35,6 @@ def covering_members(keyspace, participants):
             fail(30, "ReplicasMissing", message)
         ranges.append((left, right, sorted(present)))
     return ranges
-
-
-def describe_objects(keyspace):
-    objects = []
-    for it in schema.describe(keyspace):
-        name = f"{it.keyspace_name}.{it.name}"
-        if not it.create_statement.startswith("CREATE"):
-            message = f"table {name} cannot be backed up. Run ALTER TABLE with DROP COMPACT STORAGE"
-            fail(30, "BackupFailed", message)
-        objects.append({"kind": it.type, "name": name, "statements": schema.statements(it)})
-    return objects
 
 
 def tables(keyspace):
@@ -84,7 +74,7 @@ def create(participants):
     factors, managed = jmx.replication_factors(), {"app", *keyspaces.created()}
     for name in schema.user_keyspaces():
         keyspace = plan["keyspaces"][name] = {
-            "objects": describe_objects(name),
+            "objects": backup_schema.describe_objects(name),
             "tables": tables(name),
             "managed": name in managed,
             "factor": factors[name],

@@ -2,7 +2,7 @@
 
 import logging
 import re
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cache
 from time import monotonic, sleep
 
@@ -12,7 +12,7 @@ from cassandra import ConsistencyLevel, DriverException, InvalidRequest
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
 from cassandra.policies import RoundRobinPolicy, WhiteListRoundRobinPolicy
-from cassandra.protocol import ErrorMessage
+from cassandra.protocol import ConfigurationException, ErrorMessage, SyntaxException
 from sdk import env
 
 USER = "backlot"
@@ -23,6 +23,10 @@ logging.disable(logging.CRITICAL)  # the verbs report errors themselves
 
 class Rejected(jmx.Error):
     """The statement is invalid in the current state, so repeating it does not help."""
+
+
+class Malformed(Rejected):
+    """The statement has a syntax error."""
 
 
 def connect(hosts, user, password, ssl_context, only_these=True, **options):
@@ -69,13 +73,26 @@ def new_session():
 session = cache(new_session)
 
 
-def run(statement, *values):
+@contextmanager
+def translated_errors():
     try:
-        return list(session().execute(statement, values))
-    except InvalidRequest as error:
-        raise Rejected(re.sub('^.*? message="(.*)"$', r"\1", str(error))) from None
+        yield
+    except (InvalidRequest, ConfigurationException, SyntaxException) as error:
+        message = re.sub('^.*? message="(.*)">?$', r"\1", str(error), flags=re.DOTALL)
+        raise (Malformed if isinstance(error, SyntaxException) else Rejected)(message) from None
     except ERRORS as error:
         raise jmx.Error(str(error)) from None
+
+
+def run(statement, *values):
+    with translated_errors():
+        return list(session().execute(statement, values))
+
+
+def check_syntax(statement):
+    """Raises Malformed, without running the statement. Other rejections depend on the settings."""
+    with translated_errors(), suppress(InvalidRequest, ConfigurationException):
+        session().prepare(statement)
 
 
 def quote(name):

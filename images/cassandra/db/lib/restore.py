@@ -93,7 +93,7 @@ def begin(request, state):
     check_files(plan, request["files"])
     discard_earlier_attempt("attempt" not in state)
     restore_schema.create_tables(plan)
-    roles.write(plan["roles"])
+    roles.replace(plan["roles"], keyspaces.created() - plan["keyspaces"].keys())
     cql.wait_for_schema_agreement(150, needs_all=True)
     record = {"attempt": str(uuid4()), "set": plan["set"], "members": members}
     record |= {"placement": placement(plan), "batchBytes": batch_bytes(len(members))}
@@ -148,5 +148,8 @@ def restore():
     if "ended" in state:
         sys.stdin.buffer.readline()
         done()
-    {"begin": begin, "load": load, "end": end}[env["DB_PARAM_PART"]](read_request(), state)
+    try:
+        {"begin": begin, "load": load, "end": end}[env["DB_PARAM_PART"]](read_request(), state)
+    except cql.Malformed as error:
+        reject(f"Cassandra cannot parse a statement of the restore: {error}", 20)
     done(True)

@@ -11,7 +11,7 @@ from restore_input import report_progress
 from sdk import fail
 
 DERIVED_KINDS = ("index", "materialized_view")
-ALLOWED = re.compile(f"{schema.CREATES_OBJECT.pattern}|CREATE KEYSPACE |ALTER TABLE ")
+ALLOWED = re.compile(f"{schema.CREATES_OBJECT.pattern}|CREATE KEYSPACE |ALTER (TABLE|TYPE) ")
 
 
 def create_object(described):
@@ -23,7 +23,7 @@ def create_object(described):
             cql.run(statement)
             report_progress()
     except cql.Rejected as error:
-        if kind in ("keyspace", "type", "table"):
+        if kind in ("keyspace", "type", "table") or isinstance(error, cql.Malformed):
             fail(20, "RestoreFailed", f"{kind} {name} cannot be created: {error}")
         # These objects have no data of their own, and depend on optional features.
         cql.set_state("skipped", f"{kind} {name}", error)

@@ -13,6 +13,14 @@ CREATES_OBJECT = re.compile(
 )
 TABLE_ID = re.compile(r"(?<= WITH )ID = [-0-9a-f]{36}\s+AND ")
 STATEMENT = re.compile(r"""(?:'[^']*'|"[^"]*"|[^;'"])+;""")
+# DESCRIBE does not quote the names `true` and `false`. The other alternatives skip the places where
+# these words are values or text.
+BOOLEAN_NAME = re.compile(
+    r"""'[^']*' | "[^"]*" | AS[ ]\$\$.* | =[ ](?:true|false)\b
+    | (?:MASKED[ ]WITH|INITCOND|WHERE)[ ](?:'[^']*'|"[^"]*"|[^\n])*
+    | \b(?P<name>true|false)\b""",
+    re.VERBOSE | re.DOTALL,
+)
 
 
 def user_keyspaces():
@@ -25,13 +33,17 @@ def describe(keyspace):
     return cql.run(f"DESCRIBE KEYSPACE {quote(keyspace)} WITH INTERNALS")
 
 
+def quote_boolean_names(text):
+    return BOOLEAN_NAME.sub(lambda it: quote(it[0]) if it["name"] else it[0], text)
+
+
 def statements(described):
     """Returns the statements that create an object. Those of a table also add and drop its former
     columns, without which its SSTables cannot be read. The table gets a new ID, so that it shares
     no files or commit log entries with a table that an earlier restore attempt has created."""
-    if described.type not in ("table", "materialized_view"):
-        return [described.create_statement]
-    text = TABLE_ID.sub("", described.create_statement, 1)
+    text = quote_boolean_names(described.create_statement)
+    if described.type in ("table", "materialized_view"):
+        text = TABLE_ID.sub("", text, 1)
     return [it.strip() for it in STATEMENT.findall(text)] if described.type == "table" else [text]
 
 
@@ -44,10 +56,16 @@ def objects(kept_keyspaces):
     ]
 
 
+def force_quotes(name):
+    """DESCRIBE does not quote all names that need it. A function's name ends with its arguments."""
+    return re.sub(r"^\w+", lambda it: quote(it[0]), name)
+
+
 def drop(described):
     for it in reversed(described):
         kind = it.type.replace("_", " ")
-        target = f"{kind} {it.name if kind == 'keyspace' else f'{it.keyspace_name}.{it.name}'}"
+        names = [it.name] if kind == "keyspace" else [it.keyspace_name, it.name]
+        target = f"{kind} {'.'.join(map(force_quotes, names))}"
         if kind in ("table", "materialized view"):  # the next attempt needs the snapshot's space
             cql.run(f"ALTER {target} WITH allow_auto_snapshot = false")
         cql.run(f"DROP {target}")

@@ -20,7 +20,10 @@ SUMMARY_HEADER_BYTES = 24
 # Precedes the data of an excerpt. Cassandra would send an excerpt that starts at position 0 as an
 # entire SSTable, with its incomplete index. Otherwise, the receiver builds all components.
 PADDING = bytes(8)
-NO_POSITION = pack(">qi", -1, 0)
+# Values of these types are stored without their length.
+FIXED_LENGTHS = {"BooleanType": 1, "FloatType": 4, "Int32Type": 4}
+FIXED_LENGTHS |= dict.fromkeys(("DateType", "DoubleType", "LongType", "TimestampType"), 8)
+FIXED_LENGTHS |= {f"{it}UUIDType": 16 for it in ("", "LegacyTime", "Lexical", "Time")}
 
 # `position` is an offset in the uncompressed data. After the last partition, `key` is None.
 Partition = namedtuple("Partition", "token key position")
@@ -56,6 +59,9 @@ class Cursor:
         further = 8 - (first ^ 0xFF).bit_length()
         return (first & 0xFF >> further) << 8 * further | self.number(further)
 
+    def take_with_length(self):
+        return self.take(self.variable_number())
+
 
 def token_bounds(read_summary, size):
     """Returns the tokens of the first and the last partition, which end the index summary."""
@@ -81,21 +87,71 @@ def max_timestamp(read_statistics):
     return unpack(">q", cursor.take(8))[0]
 
 
+def fixed_length(type_name):
+    """Returns None for a type whose values differ in length."""
+    name, _, arguments = type_name.removesuffix(")").partition("(")
+    name = name.removeprefix("org.apache.cassandra.db.marshal.")
+    if name == "ReversedType":
+        return fixed_length(arguments)
+    if name == "VectorType":
+        element, _, dimension = arguments.rpartition(",")
+        length = fixed_length(element.strip())
+        return length and length * int(dimension)
+    return FIXED_LENGTHS.get(name)
+
+
+def skip_clustering_bounds(cursor, version):
+    if version != "oa":
+        for _bound in range(2):
+            for _value in range(cursor.number(4)):
+                cursor.take(cursor.number(2))
+        return
+    types = [cursor.take_with_length().decode() for _ in range(cursor.variable_number())]
+    for _bound in range(2):
+        cursor.take(1)  # its kind
+        for position, type_name in enumerate(types[: cursor.number(2)]):
+            if position % 32 == 0:
+                absent = cursor.variable_number()  # two bits per value: empty, and null
+            if not absent >> 2 * (position % 32) & 3:
+                cursor.take(fixed_length(type_name) or cursor.variable_number())
+
+
 def without_repair_state(statistics, version):
     """Marks the data as unrepaired, as `nodetool import` does. Cassandra would not merge the copies
-    of replicas that differ in the state of an incremental repair."""
+    of replicas that differ in the state of an incremental repair.
+
+    Reads every field, and raises ValueError unless they end where they should. Searching for a
+    field is not safe, because keys can contain any bytes."""
+
+    def read(offset, length):
+        if offset + length > len(statistics):
+            raise ValueError("its statistics are incomplete")
+        return statistics[offset : offset + length]
+
     data = bytearray(statistics)
-    start, end, cursor = open_statistics(lambda offset, length: data[offset : offset + length])
-    last_position = cursor.take(12)  # in the commit log
+    start, end, cursor = open_statistics(read)
+    cursor.take(12)  # the last position in the commit log
     cursor.take(44)  # timestamps, deletion times, TTLs, the compression ratio, a histogram's limit
     cursor.take((12 if version == "oa" else 16) * cursor.number(4) + 4)  # the histogram, the level
-    data[cursor.offset : cursor.offset + 8] = bytes(8)  # the time of the repair
-    # The optional ID of a running repair follows the commit log intervals, which can be empty.
-    flag = data.rindex(last_position, cursor.offset, end) + 12
-    if last_position == NO_POSITION != data[flag - 24 : flag - 12]:
-        flag += 4  # the match is the lower bound, and the number of intervals follows
-    if data[flag]:
-        data[flag:end] = bytes(1) + data[flag + 17 : end] + bytes(16)
+    repair_time = cursor.offset
+    cursor.take(8)
+    skip_clustering_bounds(cursor, version)
+    cursor.take(1 + 16 + 12)  # a flag for counters, two totals, the first commit log position
+    cursor.take(24 * cursor.number(4))  # the commit log intervals
+    repair_flag = cursor.offset
+    cursor.take(16 * cursor.number(1) + 1)  # the optional ID of a running repair, and a flag
+    if version != "na":
+        cursor.take(16 * cursor.number(1))  # the optional host ID
+    if version == "oa":
+        cursor.take(1)  # a flag for deletions
+        for _first_or_last_key in range(2):
+            cursor.take_with_length()
+        cursor.take(8)  # the share of the ring
+    if cursor.offset > end or any(data[cursor.offset : end]):  # Cassandra can pad with zeros
+        raise ValueError("its statistics have an unknown layout")
+    data[repair_time : repair_time + 8] = bytes(8)
+    if data[repair_flag]:
+        data[repair_flag:end] = bytes(1) + data[repair_flag + 17 : end] + bytes(16)
     data[end : end + 4] = pack(">I", crc32(data[start:end]))
     return data
 
