@@ -36,6 +36,7 @@ INTERNAL_INDICES = (
 UNFLAGGED_SYSTEM_INDICES = (".ql-datasources",)
 SNAPSHOT_OPTIONS = {}
 REPOSITORY_SETTINGS = {"shard_path_type": "FIXED"}  # blobs are in indices/ID/SHARD
+RETENTION_PAUSE = {}  # data streams have no lifecycle of their own
 REFRESH_SEEDS = False
 CAN_IMPORT_DATA_STREAMS = True
 TEMPERATURES = {"data": "hot", "warm": "warm", "cold": "cold"}  # node.attr.temp by component

@@ -20,7 +20,7 @@ def treatment(name, *sources, **fields):
         shard | {"state": "UNASSIGNED" if it else "STARTED", "recovery_source": {"type": it}}
         for it in sources
     ]
-    names, omitted = backup_plan.select(shards)
+    names, omitted, _ = backup_plan.select(shards)
     return "included" if names else "warning" if omitted else "silent"
 
 
@@ -44,4 +44,28 @@ else:
 
 parts = {".ds-logs-1": {}, ".ds-logs-2": excluded}
 backup_plan.read_catalog = lambda: (parts, {"logs": set(parts)})
-assert backup_plan.select([]) == ([*parts, "logs"], {}), "a data stream is never incomplete"
+assert backup_plan.select([]) == ([*parts, "logs"], {}, []), "a data stream keeps all its indices"
+
+
+def partial_indices(name, source):
+    shard = {"index": name, "primary": True, "state": "UNASSIGNED"}
+    return backup_plan.select([shard | {"recovery_source": {"type": source}}])[2]
+
+
+assert partial_indices(".ds-logs-2", "EXISTING_STORE") == [".ds-logs-2"]
+assert partial_indices(".ds-logs-1", "EXISTING_STORE") == [], "the backup must fail instead"
+parts[".ds-logs-2"] = {}
+assert partial_indices(".ds-logs-2", "EMPTY_STORE") == [".ds-logs-2"]
+
+
+def problem(failed=".ds-logs-2", state="PARTIAL", indices=tuple(parts)):
+    snapshot = {"state": state, "failures": [{"index": failed}], "indices": indices}
+    plan = {"indices": dict.fromkeys((".ds-logs-1", ".ds-logs-2")), "partial": [".ds-logs-2"]}
+    return backup_plan.incompleteness(snapshot | {"data_streams": ["logs"]}, plan)
+
+
+assert problem() is None
+assert "PARTIAL" in problem(failed=".ds-logs-1") and "FAILED" in problem(state="FAILED")
+assert "deleted" in problem(indices=[".ds-logs-2"])
+parts[".ds-logs-3"] = {}
+assert "rolled over" in problem()

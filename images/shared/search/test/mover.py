@@ -33,13 +33,14 @@ class Cluster:
         self.engine = os.environ["ENGINE"]
         self.containers = {self.member_id(it): it for it in containers}
         self.members = list(self.containers)
+        self.data_members = self.members  # the verbs do not see the others
 
     def member_id(self, container):
         command = [self.engine, "exec", container, "printenv", "BACKLOT_MEMBER"]
         return subprocess.check_output(command, text=True).strip()
 
     def start(self, member, *command, **variables):
-        members = [{"id": it, "component": "data", "state": "joined"} for it in self.members]
+        members = [{"id": it, "component": "data", "state": "joined"} for it in self.data_members]
         variables["REQUEST"] = json.dumps({"members": members})
         options = [f"--env={key}={it}" for key, it in variables.items()]
         shell = [self.containers[member], "sh", "-c", ENVIRONMENT, "sh", *command]

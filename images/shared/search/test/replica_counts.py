@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 from collections import Counter, defaultdict
 
 sys.path.insert(0, sys.argv[1])
@@ -9,7 +10,8 @@ import sdk
 
 sdk.env = defaultdict(str, os.environ, DB_DURABILITY="Quorum")
 sdk.request = lambda: {"members": []}
-from cluster_state import AUTO_EXPAND, REPLICAS, WAIT, State
+import engine
+from cluster_state import AUTO_EXPAND, REPLICAS, WAIT, State, as_strings
 from member import CHOSEN
 from restore_settings import SHARDS, SHARDS_PER_NODE, final_settings, initial_settings
 
@@ -34,6 +36,15 @@ full = {"index.blocks.read_only_allow_delete": "true"}
 index = {"settings": limited | full, "defaultReplicas": False}
 assert final_settings(index, Counter(data=4)) == {SHARDS_PER_NODE: "2"}
 assert final_settings(index, Counter(data=3)) == {}
+
+assert as_strings({"list": ["hot", "warm"], WAIT: None}) == {"list": "hot,warm"}
+
+# A data stream's retention is paused until the end of the restore.
+ORIGIN = "index.lifecycle.origination_date"
+for own in ({}, {ORIGIN: "5"}) if engine.NAME == "elasticsearch" else ():
+    index = {"settings": limited | own, "defaultReplicas": False, "inDataStream": True}
+    assert int(initial_settings(index, Counter(data=3), False)[ORIGIN]) > time.time() * 2000
+    assert final_settings(index, Counter(data=3)) == {ORIGIN: own.get(ORIGIN)}
 
 
 class Server(State):

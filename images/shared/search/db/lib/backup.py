@@ -16,6 +16,7 @@ sys.path.insert(0, "/db/lib")
 import backup_plan
 import engine
 import snapshots
+from analyzers import describe_missing_files
 from blob_streams import BlobArchiver, TransferFailed, read_input, run_part, send, to_mover
 from cluster_state import REPLICAS, SELF, State
 from member import LEADER_NODE, Busy, Refused, observe
@@ -43,8 +44,11 @@ def renew_lease():
 
 
 def running_snapshot():
-    """Returns the snapshot's entry in the cluster state, or ENDED."""
+    """Returns the snapshot's entry in the cluster state, or ENDED. Omits the shards that a partial
+    snapshot skips; `verify_snapshot` compares them with the plan."""
     entry = patiently(snapshots.in_progress, REPOSITORY) or ENDED
+    if entry.get("partial"):
+        entry["shards"] = [it for it in entry["shards"] if it["state"] != "MISSING"]
     for one in entry["shards"]:
         if one["state"] in ("FAILED", "ABORTED", "MISSING"):
             why = one.get("reason", one["state"].lower())
@@ -98,24 +102,26 @@ def read_snapshot():
 
 def begin(request):
     state = State(seconds=120)
-    names, omitted = backup_plan.select(state.shards)
-    require_primaries(state, set(names), request["members"])
+    names, omitted, partial = backup_plan.select(state.shards)
+    require_primaries(state, set(names) - set(partial), request["members"])
     discard_other_backups()
     snapshots.write_lease(REPOSITORY)
     FOLDER.mkdir()  # so that this member's `expire-snapshots` watches the lease
     snapshots.register(REPOSITORY, **engine.REPOSITORY_SETTINGS)
     body = {"indices": names or ["-*"], "include_global_state": True, **engine.SNAPSHOT_OPTIONS}
-    call(f"/_snapshot/{REPOSITORY}/{SNAPSHOT}", "PUT", body)
+    call(f"/_snapshot/{REPOSITORY}/{SNAPSHOT}", "PUT", body | {"partial": bool(partial)})
     ids = {it["name"]: it["id"] for it in wait_for_relocations()["indices"]}
 
-    state, (catalog, _), indices = State(seconds=120), backup_plan.read_catalog(), {}
+    state, (catalog, streams), indices = State(seconds=120), backup_plan.read_catalog(), {}
+    in_streams = set().union(*streams.values())
     for name in read_snapshot()["indices"]:
         if name not in catalog or name not in state.indices:
             later(f"index {name} was deleted during the backup")
         if not catalog[name].get("system"):
-            index = backup_plan.describe(state, name, catalog[name]["state"] == "close")
+            is_closed = catalog[name]["state"] == "close"
+            index = backup_plan.describe(state, name, is_closed, name in in_streams)
             indices[name] = {**index, "id": ids.get(name)}
-    plan = {"members": request["members"], "indices": indices, "omitted": omitted}
+    plan = dict(members=request["members"], indices=indices, omitted=omitted, partial=partial)
     send(json.dumps(plan).encode())
     done(True)
 
@@ -170,13 +176,24 @@ def verify_snapshot(request):
     """The server cannot know whether every member that wrote a blob is part of the set. The leader
     reads the snapshot from its own directory, which proves that it has the root metadata."""
     before, snapshot = leader(), read_snapshot()
-    if snapshot["state"] != "SUCCESS":
-        snapshot_failed(f"its state is {snapshot['state']}: {str(snapshot['failures'])[:300]}")
+    if problem := backup_plan.incompleteness(snapshot, request["plan"]):
+        snapshot_failed(problem)
     if before not in request["members"] or leader() != before:
         snapshot_failed(f"the {engine.LEADER_TITLE} has changed or was not ready")
     stored = sum(it["attributes"]["shards"] for it in request["files"])
-    if stored != snapshot["shards"]["total"]:
-        snapshot_failed(f"the ready members have {stored} of {snapshot['shards']['total']} shards")
+    if stored != (expected := snapshot["shards"]["successful"]):
+        snapshot_failed(f"the ready members have {stored} of {expected} shards")
+
+
+def warn_of_gaps(plan):
+    for reason, names in plan["omitted"].items():
+        warn(f"the backup does not contain these {reason}: {', '.join(names)}")
+    if names := ", ".join(plan["partial"]):
+        warn(f"the backup does not contain the unassigned shards of these indices: {names}")
+    if files := describe_missing_files(plan["indices"], closed=False):
+        warn(f"these indices cannot be restored without their missing analyzer files: {files}")
+    if files := describe_missing_files(plan["indices"], closed=True):
+        warn(f"these closed indices use analyzer files that are missing: {files}")
 
 
 def commit(request):
@@ -198,8 +215,7 @@ def commit(request):
     verify_snapshot(request)
     snapshots.unregister(REPOSITORY)
     plan, files = request["plan"], request["files"]
-    for reason, names in plan["omitted"].items():
-        warn(f"the backup does not contain these {reason}: {', '.join(names)}")
+    warn_of_gaps(plan)
     size = sum(it["bytes"] for it in files)
     replicated = max(size, sum(it["attributes"]["replicatedBytes"] for it in files))
     space = {"unreplicatedBytes": size, "replicatedBytes": replicated}

@@ -4,6 +4,7 @@ import re
 from collections import defaultdict
 
 import engine
+from analyzers import FILE_SETTING
 from cluster_state import AUTO_EXPAND, REPLICAS, WAIT, is_managed
 from restore_settings import REPLACED, SHARDS
 from snapshots import call
@@ -16,7 +17,10 @@ def read_catalog():
     state = call(f"/_cluster/state/metadata?expand_wildcards=all&filter_path={fields}")
     metadata = state.get("metadata", {})
     streams = metadata.get("data_stream", {}).get("data_stream", {})
-    parts = {name: {it["index_name"] for it in one["indices"]} for name, one in streams.items()}
+    parts = {
+        name: {it["index_name"] for it in one["indices"] + one.get("failure_indices", [])}
+        for name, one in streams.items()
+    }
     return metadata.get("indices", {}), parts
 
 
@@ -35,8 +39,11 @@ def never_allocated(shards):
 
 
 def select(shards):
-    """Returns the indices and data streams to back up, and the omitted indices that can contain
-    user data by a description of the reason. A data stream is included with all its indices."""
+    """Returns the indices and data streams to back up, the omitted indices that can contain user
+    data by a description of the reason, and the partial indices.
+
+    The server includes a data stream with all its indices. One that would otherwise be omitted is
+    partial if it has an unassigned primary shard. The snapshot skips that shard."""
     (indices, streams), empty = read_catalog(), never_allocated(shards)
     names, omitted = set(), defaultdict(list)
     for name, index in sorted(indices.items()):
@@ -51,20 +58,41 @@ def select(shards):
             omitted["empty indices that no member has accepted"].append(name)
         else:
             names.add(name)
+    unassigned = {it["index"] for it in shards if it["primary"] and it["state"] == "UNASSIGNED"}
+    partial = set()
     for stream, parts in streams.items():
         if parts & names:
+            partial |= (parts - names) & unassigned
             names |= {stream, *parts}
     omitted = {why: [it for it in group if it not in names] for why, group in omitted.items()}
-    return sorted(names), {why: group for why, group in omitted.items() if group}
+    return sorted(names), {why: group for why, group in omitted.items() if group}, sorted(partial)
 
 
-def describe(state, name, is_closed):
+def incompleteness(snapshot, plan):
+    """Describes why a finished snapshot does not fulfill its plan, or returns None."""
+    failures = [it for it in snapshot["failures"] if it["index"] not in plan["partial"]]
+    if failures or snapshot["state"] not in ("SUCCESS", "PARTIAL"):
+        return f"its state is {snapshot['state']}: {str(failures)[:300]}"
+    if not plan["partial"]:
+        return None
+    # The server does not prevent these changes during a partial snapshot.
+    if deleted := plan["indices"].keys() - set(snapshot["indices"]):
+        return f"index {min(deleted)} was deleted during the backup"
+    for stream, parts in read_catalog()[1].items():
+        if stream in snapshot["data_streams"] and not parts <= set(snapshot["indices"]):
+            return f"data stream {stream} was rolled over during the backup"
+    return None
+
+
+def describe(state, name, is_closed, is_in_stream):
     """Returns what a restore needs to adapt an index to another cluster."""
     index, defaults = state.indices[name], state.template.get("settings", {})
-    needed = ("index.uuid", SHARDS, REPLICAS, WAIT, AUTO_EXPAND)
+    needed = ("index.uuid", SHARDS, REPLICAS, WAIT, AUTO_EXPAND, *engine.RETENTION_PAUSE)
+    pattern = f"{REPLACED}|{FILE_SETTING}"
     return {
-        "settings": {k: it for k, it in index.items() if k in needed or re.fullmatch(REPLACED, k)},
+        "settings": {k: it for k, it in index.items() if k in needed or re.fullmatch(pattern, k)},
         "closed": is_closed,
+        "inDataStream": is_in_stream,
         "defaultReplicas": state.has_default_copies(index),
         "defaultWait": is_managed(index) and index[WAIT] == defaults.get(WAIT),
     }

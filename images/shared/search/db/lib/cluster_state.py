@@ -26,6 +26,19 @@ known = {one["id"]: one for one in request()["members"]}
 leaving = {id for id, one in known.items() if one["state"] == "leaving"}
 
 
+def as_strings(settings):
+    """The server stores index settings as a client sent them, which includes lists and null."""
+    return {
+        key: ",".join(map(str, it)) if isinstance(it, list) else it
+        for key, it in settings.items()
+        if it is not None
+    }
+
+
+def wait_for_template_change(why):
+    later(f"{why}. {QUORUM_REMEDY}")
+
+
 def required_copies(index):
     """Returns wait_for_active_shards as a number, or 0 if it is unset or `all`."""
     value = index.get(WAIT, "0")
@@ -61,7 +74,8 @@ class State:
         self.voters = set(votes["last_committed_config"])
         self.excluded_voters = {one["node_id"] for one in votes["voting_config_exclusions"]}
         self.template = metadata.get("templates", {}).get("copies", {})
-        self.indices = {name: it["settings"] for name, it in metadata.get("indices", {}).items()}
+        indices = metadata.get("indices", {})
+        self.indices = {name: as_strings(it["settings"]) for name, it in indices.items()}
         tables = state.get("routing_table", {}).get("indices", {}).values()
         self.shards = [one for it in tables for copies in it["shards"].values() for one in copies]
         self.settings = self.call("/_cluster/settings?flat_settings=true")["persistent"]
@@ -171,7 +185,7 @@ class State:
         self.set(records | {CHOSEN + "default": default})
         self.settings |= records
 
-    def adapt(self):
+    def adapt(self, on_template_conflict=wait_for_template_change):
         """Sets the default to one copy per data member, up to 3. Returns what was outdated."""
         is_disk_full = False
         size, outdated = (
@@ -217,7 +231,7 @@ class State:
                 self.call(f"/_component_template/{COPIES}?{LEADER_TIMEOUT}", "PUT", component)
             except Invalid as error:
                 why = f"an index template conflicts with the new replica settings: {error.reason}"
-                later(f"{why}. {QUORUM_REMEDY}")
+                on_template_conflict(why)
             template = {"order": -1000, "index_patterns": ["*"], "settings": wanted}
             self.call(f"/_template/copies?{LEADER_TIMEOUT}", "PUT", template)
             outdated.add("new indices")

@@ -229,7 +229,7 @@ class Preflight:
         for key, value in settings.items():
             require(not key.endswith(".synonyms_set"), "synonym sets are not imported. Use a file")
             if key in PIPELINE_SETTINGS:
-                pipeline = PIPELINE_SETTINGS[key], value
+                pipeline = PIPELINE_SETTINGS[key], str(value)
                 is_lost = pipeline in self.catalog.all and pipeline not in self.available
                 require(not is_lost, f"its pipeline {value} is not imported")
 

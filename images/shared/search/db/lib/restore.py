@@ -21,6 +21,7 @@ from urllib.parse import quote
 sys.path.insert(0, "/db/lib")
 import engine
 import snapshots
+from analyzers import EMPTY_FILE, describe_missing_files
 from backup_plan import is_system, read_catalog
 from blob_streams import BlobServer, StoredFile, TransferFailed, read_input, run_part, send
 from cluster_state import IS_QUORUM, REPLICAS, SELF, State
@@ -50,6 +51,15 @@ def read_state():
 
 def restore_failed(why):
     fail(30, "RestoreFailed", f"the snapshot was not restored: {why}")
+
+
+def refuse_template(why):
+    """Waiting cannot help, because the template comes from the backup."""
+    count = len(read_state().data_members())
+    target = f"data members: {count}, durability: {env['DB_DURABILITY']}"
+    remedy = "Restore into a Database with the source's data member count and durability"
+    problem = f"the backup does not fit this Database ({target})"
+    fail(20, "TemplateConflict", f"{problem}: {why}. {remedy}")
 
 
 def check_version():
@@ -141,6 +151,7 @@ def follow(server, attempt):
 class Coordinator:
     def __init__(self, request, server, repository):
         self.members, self.indices = request["members"], request["plan"]["indices"]
+        self.is_partial = bool(request["plan"]["partial"])
         self.server, self.repository = server, repository
 
     def polls(self):
@@ -179,7 +190,10 @@ class Coordinator:
         for one in read_state().shards:
             if one["primary"] and one.get("recovery_source", {}).get("type") == "SNAPSHOT":
                 why = one["unassigned_info"].get("details", "no member has enough free disk space")
-                restore_failed(f"shard {one['shard']} of index {one['index']}: {why[:600]}")
+                why = f"shard {one['shard']} of index {one['index']}: {why[:600]}"
+                if files := describe_missing_files(self.indices, closed=False):
+                    why += f". Supply the missing analyzer files of these indices: {files}"
+                restore_failed(why)
 
     def restore_primaries(self):
         """Restores the global state first, because analyzers need its synonym sets."""
@@ -187,9 +201,9 @@ class Coordinator:
         snapshots.register(self.repository, readonly=True, replaced_index_settings=REPLACED)
         self.start_restore(indices=["-*"], include_global_state=True)
         self.wait_for_primaries()
-        read_state().adapt()  # replaces the source's default templates
+        read_state().adapt(refuse_template)  # replaces the source's default templates
         if self.indices:
-            self.start_restore(indices=["*"], expand_wildcards="all")
+            self.start_restore(indices=["*"], expand_wildcards="all", partial=self.is_partial)
             self.wait_for_primaries()
         if missing := sorted(self.indices.keys() - read_state().indices.keys()):
             restore_failed(f"index {missing[0]} is missing")
@@ -279,6 +293,11 @@ def end(request, recorded):
     if names := [name for name, index in indices.items() if has_lost_replicas(index, sizes)]:
         why = "have fewer replicas than in the backup, because there are too few members"
         warn(f"these indices {why}: {', '.join(names)[:600]}")
+    if names := ", ".join(request["plan"]["partial"])[:600]:
+        warn(f"the shards of these indices that were unassigned in the source are empty: {names}")
+    if files := describe_missing_files(indices, closed=True):
+        why = f"these closed indices now use {EMPTY_FILE} instead of missing analyzer files"
+        warn(f"{why}; correct their settings before you open them: {files}")
     settings = {RECORD + key: None for key in recorded} | {RECORD + "phase": "done"}
     call("/_cluster/settings", "PUT", {"persistent": settings, "transient": dict.fromkeys(LIMITS)})
     done(True)

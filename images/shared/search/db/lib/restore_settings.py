@@ -2,7 +2,9 @@
 
 `index` is an entry of the backup's plan, and `sizes` is a Counter of members by component."""
 
+import engine
 import tiers
+from analyzers import EMPTY_FILE, missing_files
 from cluster_state import AUTO_EXPAND, REPLICAS, WAIT
 
 SHARDS, SHARDS_PER_NODE = "index.number_of_shards", "index.routing.allocation.total_shards_per_node"
@@ -13,6 +15,11 @@ REPLACED = r"index\.(blocks\..*|routing\.(allocation|rebalance)\..*|lifecycle\.n
 
 def tier_size(index, sizes):
     return sizes[tiers.tier_of(index["settings"], sizes)]
+
+
+def retention_pause(index):
+    """Returns the settings that keep a data stream's lifecycle from deleting an index."""
+    return engine.RETENTION_PAUSE if index.get("inDataStream") else {}
 
 
 def initial_settings(index, sizes, is_quorum):
@@ -32,7 +39,9 @@ def initial_settings(index, sizes, is_quorum):
         replicas = min(int(source[REPLICAS]), most)
     if wait.isdigit():
         settings[WAIT] = str(min(int(wait), replicas + 1))
-    return settings | {REPLICAS: str(replicas)}
+    if index.get("closed"):  # it is open only during the restore, and analyzes no text then
+        settings |= dict.fromkeys(missing_files(source), EMPTY_FILE)
+    return settings | retention_pause(index) | {REPLICAS: str(replicas)}
 
 
 def final_settings(index, sizes):
@@ -43,7 +52,7 @@ def final_settings(index, sizes):
     copies = min(3 if index["defaultReplicas"] else int(source[REPLICAS]) + 1, members)
     if int(source.get(SHARDS_PER_NODE, 0)) * members >= int(source[SHARDS]) * copies:
         kept.add(SHARDS_PER_NODE)
-    return {key: source[key] for key in kept}
+    return {key: source.get(key) for key in (*kept, *retention_pause(index))}
 
 
 def has_lost_replicas(index, sizes):
