@@ -10,8 +10,6 @@ use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::store;
 use serde_json::{Value, json};
 
-/// Number of data members. Their volumes are half full.
-const MEMBERS: u32 = 4;
 const LIMIT: Duration = Duration::from_mins(25);
 
 #[test]
@@ -32,8 +30,15 @@ fn more_data_than_one_volume_holds_is_restored() -> Result<()> {
             println!("{:<14} {seconds:>4} s  {what}", profile.class);
         };
 
+        // The volumes are half full. A leaderless ring spreads unreplicated data so unevenly that its
+        // fullest member would then reject writes.
+        let size = if profile.capabilities.has_leader {
+            4
+        } else {
+            6
+        };
         let source = Database::new(&fixture.kubectl, "source", &profile);
-        let count = create(&source, MEMBERS, &Value::Null)?;
+        let count = create(&source, size, &Value::Null)?;
         source.wait_ready(count)?;
         source.start_client(&fixture.image("client")?)?;
         run_bulk(&source, "write", mebibytes)?;
@@ -44,7 +49,7 @@ fn more_data_than_one_volume_holds_is_restored() -> Result<()> {
         source.delete()?;
 
         let from = json!({"storeName": store, "databaseName": "source", "backupName": "second"});
-        for (name, members) in [("same", MEMBERS), ("larger", MEMBERS + 1)] {
+        for (name, members) in [("same", size), ("larger", size + 1)] {
             let copy = Database::new(&fixture.kubectl, name, &profile);
             report(&restore(&fixture, &copy, members, &from)?);
             run_bulk(&copy, "verify", mebibytes)?;

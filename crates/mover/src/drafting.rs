@@ -111,14 +111,18 @@ pub(crate) struct Files(Mutex<Vec<Entry>>);
 
 impl Files {
     /// Returns the source for `rustic_core`, and the handle that collects the streams' results.
-    pub(crate) fn new(contents: BTreeMap<String, Content>) -> (Self, StreamResults) {
+    pub(crate) fn new(
+        contents: BTreeMap<String, Content>,
+        has_parent: bool,
+    ) -> (Self, StreamResults) {
         let streams = (contents.iter()).filter(|it| matches!(it.1, Content::Stream(_)));
         let expected = streams.map(|(name, _)| (name.clone(), None)).collect();
         let results = StreamResults(Arc::new(Mutex::new(Ok(expected))));
         // The library reuses a file of the parent snapshot if its modification time is equal.
+        // Without a parent the time is omitted, so that backups of the same data share their tree.
         let metadata = Metadata {
             mode: Some(0o600),
-            mtime: Some(Timestamp::now()),
+            mtime: has_parent.then(Timestamp::now),
             ..Metadata::default()
         };
         let entry = |(name, content): (String, Content)| {

@@ -245,7 +245,7 @@ impl Repository {
         let about = BufferedStream::of_json(about);
         contents.insert(METADATA_FILE.into(), Content::Stream(Box::new(|| about)));
         let file_count = contents.len() as u64;
-        let (source, results) = Files::new(contents);
+        let (source, results) = Files::new(contents, parent.is_some());
         let parents = Vec::from_iter(parent.map(|it| it.file.id.to_hex().to_string()));
         let reuse = ParentOptions::default().force(parents.is_empty());
         let options = BackupOptions::default().parent_opts(reuse.parents(parents));
