@@ -7,7 +7,6 @@
 
 mod accounts;
 mod backup;
-mod backup_set;
 mod binding;
 mod cluster;
 mod extra;
@@ -116,7 +115,7 @@ pub const ALL: &[Check] = &[
     check(2, Three, "extra-test-passes", extra::skip_reason, extra::run),
     check(3, Three, "backups-can-be-killed", backup::skip_reason_for_three, backup::killed),
     check(3, Three, "backup-under-load-is-restored", backup::skip_reason_for_three, backup::under_load),
-    check(3, One, "second-backup-set-is-restored", backup_set::skip_reason, backup_set::second_set_is_restored),
+    check(3, One, "second-backup-set-is-restored", backup::sets::skip_reason, backup::sets::second_set_is_restored),
     check(3, One, "broken-streams-restore-nothing", backup::skip_reason, backup::broken_streams),
     check(4, One, "upgrade-keeps-the-data", upgrade::skip_reason, upgrade::keeps_the_data),
     check(4, One, "import-copies-the-data", import::skip_reason, import::copies_the_data),
