@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use backlot_core::health::{self, HealthRules, Source};
 use backlot_kubeio::cache::{self, Cache, Grouping, Rules};
-use backlot_kubeio::controller::{Controller, run_worker};
+use backlot_kubeio::controller::{Controller, run};
 use backlot_kubeio::events::Events;
 use backlot_kubeio::queue::{Priority, Queue};
 use backlot_kubeio::writes::{self, WriteOutcome};
@@ -33,16 +33,15 @@ where
 {
     let cache = Cache::new(Rules::new(Grouping::Own));
     let queue = Arc::new(Queue::new(|_| Priority::Urgent));
-    let controller = Arc::new(controller(Arc::clone(&cache)));
-    for _ in 0..workers {
-        let (_, no_leader) = tokio::sync::watch::channel(None);
-        tokio::spawn(run_worker(
-            Arc::clone(&controller),
-            Arc::clone(&queue),
-            no_leader,
-            |_| {},
-        ));
-    }
+    let controller = controller(Arc::clone(&cache));
+    let (_, no_leader) = tokio::sync::watch::channel(None);
+    tokio::spawn(run(
+        controller,
+        workers,
+        Arc::clone(&queue),
+        no_leader,
+        |_| {},
+    ));
     let on_change = move |key| queue.enqueue_rate_limited(&key);
     tokio::spawn(cache::run_watch(
         Api::all(client.clone()),

@@ -1,5 +1,5 @@
-//! The worker loop of every controller: takes a key from the queue, reconciles it with a timeout,
-//! and requeues it.
+//! The loop of every controller: takes keys from the queue, reconciles each in its own task with a
+//! timeout, and requeues it.
 //!
 //! Invariant: a leader-only controller does nothing on a standby replica. A reconcile that is
 //! running when leadership ends is cancelled at its current await point.
@@ -7,14 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::cache::Key;
 use crate::errors::describe;
 use crate::queue::Queue;
 
-/// Timeout of one reconcile. The worker then moves on, and the object is retried later.
+/// Timeout of one reconcile. The object is then retried later.
 pub const RECONCILE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Reconciles objects of one kind towards their desired state.
@@ -61,49 +61,67 @@ enum ReconcileError {
     Deposed,
 }
 
-/// Runs one worker on `queue`. Never returns. A standby discards the keys of a leader-only
-/// controller, because a new leader enqueues all keys.
-pub async fn run_worker<C: Controller>(
-    controller: Arc<C>,
+/// Reconciles the keys of `queue`, at most `workers` at a time. Never returns. A standby discards
+/// the keys of a leader-only controller, because a new leader enqueues all keys.
+pub async fn run<C: Controller>(
+    controller: C,
+    workers: usize,
     queue: Arc<Queue>,
     leadership: watch::Receiver<Option<u64>>,
-    observe: impl Fn(Outcome),
+    observe: impl Fn(Outcome) + Send + Sync + 'static,
 ) {
-    loop {
+    let (controller, observe) = (Arc::new(controller), Arc::new(observe));
+    let workers = Arc::new(Semaphore::new(workers));
+    while let Ok(worker) = Arc::clone(&workers).acquire_owned().await {
         let key = queue.next().await;
         let epoch = *leadership.borrow();
         if C::LEADER_ONLY && epoch.is_none() {
             queue.done(&key, Ok(None));
-            continue;
+        } else {
+            let (controller, observe) = (Arc::clone(&controller), Arc::clone(&observe));
+            let (queue, leadership) = (Arc::clone(&queue), leadership.clone());
+            tokio::spawn(async move {
+                let start = Instant::now();
+                let result = reconcile(&*controller, &key, epoch, leadership).await;
+                observe(Outcome {
+                    controller: C::NAME,
+                    is_ok: result.is_ok(),
+                    duration: start.elapsed(),
+                });
+                let result = result.map_err(|error| {
+                    let error = describe(&error);
+                    tracing::info!(controller = C::NAME, %key, error, "reconcile failed; retrying");
+                });
+                queue.done(&key, result);
+                drop(worker);
+            });
         }
-        let mut leadership = leadership.clone();
-        let deposed = async {
-            if C::LEADER_ONLY {
-                let _ = leadership.wait_for(|now| *now != epoch).await;
-            } else {
-                std::future::pending::<()>().await;
-            }
-        };
-        let start = Instant::now();
-        let outcome = tokio::select! {
-            outcome = timeout(RECONCILE_TIMEOUT, controller.reconcile(&key, epoch.unwrap_or(0))) => match outcome {
-                Ok(outcome) => outcome.map_err(|error| ReconcileError::Failed(error.into())),
-                Err(_) => Err(ReconcileError::TimedOut),
-            },
-            () = deposed => Err(ReconcileError::Deposed),
-        };
-        observe(Outcome {
-            controller: C::NAME,
-            is_ok: outcome.is_ok(),
-            duration: start.elapsed(),
-        });
-        if let Err(error) = &outcome {
-            let error = describe(error);
-            tracing::info!(controller = C::NAME, %key, error, "reconcile failed; retrying");
-        }
-        queue.done(&key, outcome.map_err(|_| ()));
-        // A reconcile with nothing to do never yields, and thousands can be queued at once.
+        // Reconciles then overlap only while they wait for IO. A backlog that needs only CPU time
+        // stays in the queue, where an urgent key can pass it.
         tokio::task::yield_now().await;
+    }
+}
+
+/// Reconciles one key, until the timeout or the end of the leadership `epoch`.
+async fn reconcile<C: Controller>(
+    controller: &C,
+    key: &Key,
+    epoch: Option<u64>,
+    mut leadership: watch::Receiver<Option<u64>>,
+) -> Result<Option<Duration>, ReconcileError> {
+    let work = timeout(
+        RECONCILE_TIMEOUT,
+        controller.reconcile(key, epoch.unwrap_or(0)),
+    );
+    tokio::select! {
+        biased;
+        _ = leadership.wait_for(|now| *now != epoch), if C::LEADER_ONLY => {
+            Err(ReconcileError::Deposed)
+        }
+        result = work => match result {
+            Ok(result) => result.map_err(|error| ReconcileError::Failed(error.into())),
+            Err(_) => Err(ReconcileError::TimedOut),
+        },
     }
 }
 
@@ -134,8 +152,8 @@ mod tests {
     use crate::queue::Priority;
 
     /// Hangs on the key `stuck` and records all other keys.
-    #[derive(Default)]
-    struct Recorder(Mutex<Vec<(String, u64)>>);
+    #[derive(Clone, Default)]
+    struct Recorder(Arc<Mutex<Vec<(String, u64)>>>);
 
     impl Controller for Recorder {
         const NAME: &'static str = "recorder";
@@ -153,16 +171,16 @@ mod tests {
     }
 
     struct Fixture {
-        controller: Arc<Recorder>,
+        controller: Recorder,
         queue: Arc<Queue>,
         epoch: watch::Sender<Option<u64>>,
     }
 
     fn fixture() -> Fixture {
-        let (controller, epoch) = (Arc::new(Recorder::default()), watch::Sender::new(None));
+        let (controller, epoch) = (Recorder::default(), watch::Sender::new(None));
         let queue = Arc::new(Queue::new(|_| Priority::Normal));
         let (epochs, shared) = (epoch.subscribe(), Arc::clone(&queue));
-        tokio::spawn(run_worker(Arc::clone(&controller), shared, epochs, |_| {}));
+        tokio::spawn(run(controller.clone(), 1, shared, epochs, |_| {}));
         Fixture {
             controller,
             queue,

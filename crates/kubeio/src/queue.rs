@@ -2,7 +2,8 @@
 //! and again when its last reconcile requested. A failing key backs off without delaying others.
 //!
 //! Among the keys that are due, a higher priority goes first. Priority is implemented as a head
-//! start in time, so no key starves. Concurrency limits keep a backlog of non-urgent keys from
+//! start in time, so no key starves. Urgent keys also get every second turn, so that they do not
+//! wait for an older backlog. Concurrency limits keep a backlog of non-urgent keys from
 //! occupying all workers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -53,14 +54,14 @@ impl Priority {
         }
     }
 
-    /// Returns the concurrency limit for this priority. A backlog takes CPU and API server capacity
-    /// from urgent work, and finishes no sooner with more workers.
+    /// Returns the concurrency limit for this priority. A backlog takes memory, CPU and API server
+    /// capacity from urgent work, and finishes no sooner with more workers.
     fn max_concurrent(self) -> usize {
         match self {
             Self::Urgent => usize::MAX,
             Self::Serving => 48,
-            Self::Normal => 32,
-            Self::Low => 8,
+            Self::Normal => 16,
+            Self::Low => 4,
         }
     }
 }
@@ -104,6 +105,8 @@ struct State {
     /// For each namespace, the time by which its next lowest-priority key is sorted. Spacing these
     /// times keeps one namespace from delaying the others.
     turns: HashMap<String, Instant>,
+    /// Whether the key that was taken last was urgent.
+    was_urgent: bool,
 }
 
 impl State {
@@ -145,7 +148,9 @@ impl State {
         let ready = self.ready.iter();
         let free = ready.filter(|(priority, _)| running(**priority) < priority.max_concurrent());
         let firsts = free.filter_map(|(priority, ready)| Some((ready.first()?, *priority)));
-        let ((at, key), priority) = firsts.min()?;
+        let must_wait = |priority| self.was_urgent || priority != Priority::Urgent;
+        let ((at, key), priority) = firsts.min_by_key(|it| (must_wait(it.1), *it))?;
+        self.was_urgent = priority == Priority::Urgent;
         let (at, key) = (*at, key.clone());
         self.ready.get_mut(&priority)?.remove(&(at, key.clone()));
         self.positions.remove(&key);
@@ -365,9 +370,11 @@ mod tests {
         tokio::time::advance(Duration::from_mins(2)).await;
         queue.enqueue(&key("edited"));
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(queue.next().await, key("b"), "it waited for longer");
-        assert_eq!(queue.next().await, key("new"), "it waited for longer");
-        assert_eq!(queue.next().await, key("edited"));
+        for older in ["b", "new"] {
+            assert_eq!(queue.next().await, key("edited"), "it passes any backlog");
+            queue.done(&key("edited"), Ok(Some(Duration::ZERO)));
+            assert_eq!(queue.next().await, key(older), "it waited for longer");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use backlot_core::model::names;
 use backlot_core::model::snapshot::OperatorFacts;
 use backlot_core::model::sources::Source;
 use backlot_kubeio::cache::{self, Key};
-use backlot_kubeio::controller::{Controller, enqueue_all_when_elected, run_worker};
+use backlot_kubeio::controller::{self, Controller, enqueue_all_when_elected};
 use backlot_kubeio::deadline;
 use backlot_kubeio::item::Item;
 use backlot_kubeio::leadership::Leadership;
@@ -375,16 +375,14 @@ fn start<C: Controller>(
     leadership: &Leadership,
     metrics: &Arc<Metrics>,
 ) {
-    let controller = Arc::new(controller);
-    for _ in 0..workers {
-        let metrics = Arc::clone(metrics);
-        tokio::spawn(run_worker(
-            Arc::clone(&controller),
-            Arc::clone(queue),
-            leadership.subscribe(),
-            move |outcome| metrics.count(outcome),
-        ));
-    }
+    let metrics = Arc::clone(metrics);
+    tokio::spawn(controller::run(
+        controller,
+        workers,
+        Arc::clone(queue),
+        leadership.subscribe(),
+        move |outcome| metrics.count(outcome),
+    ));
 }
 
 fn server_address(settings: &Settings) -> String {

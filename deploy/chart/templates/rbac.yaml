@@ -103,10 +103,10 @@ rules:
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [list, watch]
-# To detect that a volume's node is permanently lost.
+# To read a member's zone, and to detect that a volume's node is permanently lost.
 - apiGroups: [""]
   resources: [nodes]
-  verbs: [list]
+  verbs: [get, list]
 {{- if not .Values.watchNamespaces }}
 {{ include "backlot.namespacedRules" . }}
 {{- end }}

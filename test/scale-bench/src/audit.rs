@@ -68,7 +68,10 @@ struct Subject {
 impl Audit {
     /// Starts counting at the current end of the log.
     pub fn new(plane: &ControlPlane) -> Self {
-        let log = plane.folder.join("etcd/audit.log");
+        Self::at_end(plane.folder.join("etcd/audit.log"))
+    }
+
+    fn at_end(log: PathBuf) -> Self {
         let start = fs::metadata(&log).map_or(0, |log| log.len());
         Self { log, start }
     }
@@ -119,18 +122,18 @@ impl Audit {
     ///
     /// Fails if the log cannot be read or the wait times out.
     pub async fn quiet(&self, time_limit: Duration) -> Result<()> {
-        let (started, mut last) = (Instant::now(), (Instant::now(), 0));
-        while last.0.elapsed() < QUIET {
+        let (started, mut last) = (Instant::now(), Instant::now());
+        while last.elapsed() < QUIET {
             if started.elapsed() > time_limit {
                 bail!(
                     "the operator is still making API calls after {} s",
                     time_limit.as_secs()
                 );
             }
+            let recent = Self::at_end(self.log.clone());
             sleep(Duration::from_secs(1)).await;
-            let count = self.about_databases()?.count();
-            if count != last.1 {
-                last = (Instant::now(), count);
+            if recent.about_databases()?.count() > 0 {
+                last = Instant::now();
             }
         }
         Ok(())

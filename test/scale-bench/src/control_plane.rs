@@ -1,4 +1,5 @@
-//! A control plane: etcd in memory, API server, controllers and scheduler.
+//! A control plane: etcd in memory, API server, controllers and scheduler. A minimal control plane
+//! omits the last two, whose work for each pod grows with the number of pods.
 //!
 //! Default rate limits must not affect the results. QPS limits are raised, and [`crate::volumes`]
 //! binds claims concurrently instead of the sequential Kubernetes binder.
@@ -43,7 +44,7 @@ pub struct ControlPlane {
 /// # Errors
 ///
 /// Fails if a process, file or API request that it needs fails.
-pub async fn start(folder: &Path) -> Result<ControlPlane> {
+pub async fn start(folder: &Path, is_minimal: bool) -> Result<ControlPlane> {
     log_progress("starting a control plane");
     let logs = folder.join("logs");
     let data = folder.join("etcd");
@@ -59,7 +60,10 @@ pub async fn start(folder: &Path) -> Result<ControlPlane> {
     )
     .await?;
     fs::write(folder.join("audit-policy.json"), audit_policy().to_string())?;
-    for (name, arguments) in programs(folder) {
+    for (name, arguments) in programs(folder)
+        .into_iter()
+        .take(if is_minimal { 2 } else { 4 })
+    {
         let log = logs.join(format!("{name}.log"));
         spawn(Command::new(name).args(arguments), &log)?;
     }
@@ -69,7 +73,7 @@ pub async fn start(folder: &Path) -> Result<ControlPlane> {
     };
     plane.set_up().await?;
     tokio::spawn(volumes::bind_all(plane.client.clone()));
-    tokio::spawn(nodes::run_pods(plane.client.clone()));
+    tokio::spawn(nodes::run_pods(plane.client.clone(), is_minimal));
     Ok(plane)
 }
 
@@ -136,6 +140,8 @@ fn programs(folder: &Path) -> [(&'static str, Vec<String>); 4] {
         "--secure-port=6443",
         "--service-cluster-ip-range=10.96.0.0/14",
         "--authorization-mode=AlwaysAllow",
+        // Only the controller manager would remove the taint of a new node.
+        "--disable-admission-plugins=TaintNodesByCondition",
         "--service-account-issuer=https://kubernetes.default.svc",
         "--audit-log-maxsize=100000",
     ]);
@@ -211,17 +217,11 @@ impl ControlPlane {
             databases.list(&ListParams::default()).await.is_ok()
         })
         .await?;
-        let nodes = Api::<Node>::all(client());
-        wait("the nodes", &logs, async || {
-            let nodes = nodes.list(&ListParams::default()).await;
-            nodes.is_ok_and(|nodes| nodes.iter().all(takes_pods))
-        })
-        .await?;
         self.create_namespace("backlot-system").await?;
         self.create_namespace(NAMESPACE).await
     }
 
-    /// Creates a namespace and waits for its default ServiceAccount.
+    /// Creates a namespace and its default ServiceAccount.
     ///
     /// # Errors
     ///
@@ -230,11 +230,12 @@ impl ControlPlane {
         let namespace = serde_json::from_value(json!({"metadata": {"name": name}}))?;
         create(Api::<Namespace>::all(self.client.clone()), namespace).await?;
         let accounts = Api::<ServiceAccount>::namespaced(self.client.clone(), name);
-        let logs = self.folder.join("logs");
-        wait("a service account", &logs, async || {
-            accounts.get("default").await.is_ok()
-        })
-        .await
+        let account = serde_json::from_value(json!({"metadata": {"name": "default"}}))?;
+        match accounts.create(&PostParams::default(), &account).await {
+            // The controller manager was faster.
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+            created => Ok(created.map(drop)?),
+        }
     }
 
     /// Returns the current etcd revision, taken from a list response.
@@ -248,12 +249,6 @@ impl ControlPlane {
         let revision = listed.metadata.resource_version.unwrap_or_default();
         revision.parse().context("a list without a revision")
     }
-}
-
-/// Whether the node has no taints, so that pods can be scheduled on it.
-fn takes_pods(node: &Node) -> bool {
-    let spec = node.spec.as_ref();
-    spec.is_none_or(|spec| spec.taints.as_ref().is_none_or(Vec::is_empty))
 }
 
 async fn create<K>(api: Api<K>, object: K) -> Result<()>

@@ -16,7 +16,7 @@ use crate::writer::name;
 use crate::{NAMESPACE, log_progress};
 
 /// Number of measured edits. The slowest is reported as p99.
-pub const EDITS: u32 = 20;
+pub const EDITS: u32 = 100;
 /// Timeout for an edit. Slower edits are recorded with this duration.
 const EDIT_TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -59,12 +59,9 @@ pub async fn many(
 ) -> Result<EditLatency> {
     let edits = (0..EDITS).map(async |number| {
         sleep(pause * number).await;
-        one(
-            plane,
-            observer,
-            &name(number as usize * databases / EDITS as usize),
-        )
-        .await
+        // A new operator works in ascending order, so it has not reached these Databases yet.
+        let index = (EDITS - 1 - number) as usize * databases / EDITS as usize;
+        one(plane, observer, &name(index)).await
     });
     let (judged, settled) = try_join_all(edits).await?.into_iter().unzip();
     Ok(EditLatency {

@@ -8,6 +8,7 @@ mod agents;
 mod audit;
 mod control_plane;
 mod edits;
+mod fleet;
 mod identities;
 mod nodes;
 mod objects;
@@ -44,6 +45,9 @@ struct Settings {
     /// Duration of the idle measurement, in seconds.
     #[arg(long)]
     rest_seconds: u64,
+    /// Run neither the scheduler nor the controller manager.
+    #[arg(long)]
+    minimal_control_plane: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -73,11 +77,12 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let measured = runtime.block_on(async {
         let databases = settings.databases;
-        let plane = control_plane::start(&settings.folder).await?;
+        let plane = control_plane::start(&settings.folder, settings.minimal_control_plane).await?;
         let result = match settings.who {
             Creator::Operator => {
                 let rest = Duration::from_secs(settings.rest_seconds);
-                serde_json::to_value(operator_run::measure(&plane, databases, rest).await?)
+                let fleet = fleet::Fleet::fitting(databases, usize::try_from(most)?)?;
+                serde_json::to_value(operator_run::measure(&plane, fleet, rest).await?)
             }
             Creator::Writer => serde_json::to_value(writer::measure(&plane, databases).await?),
         };

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use anyhow::{Context as _, Result};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
-use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt as _, watcher};
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
@@ -49,8 +49,8 @@ pub fn all() -> Result<Vec<Node>> {
         .context("describe the nodes")
 }
 
-/// Simulates the kubelets. Never returns.
-pub async fn run_pods(client: Client) {
+/// Simulates the kubelets and, with `schedules`, the scheduler. Never returns.
+pub async fn run_pods(client: Client, schedules: bool) {
     let pods = Api::<Pod>::all(client.clone());
     let mut addresses = HashMap::<Option<String>, Ipv4Addr>::new();
     watcher(pods, watcher::Config::default())
@@ -70,6 +70,9 @@ pub async fn run_pods(client: Client) {
                         remove(&client, &pod).await
                     }
                     (Ok(pod), Some(address)) => start(&client, &pod, address).await,
+                    (Ok(pod), None) if schedules && !is_scheduled(&pod) => {
+                        bind(&client, &pod).await
+                    }
                     (Ok(_), None) => Ok(()),
                     (Err(error), _) => Err(error.into()),
                 };
@@ -81,17 +84,29 @@ pub async fn run_pods(client: Client) {
         .await;
 }
 
+fn is_scheduled(pod: &Pod) -> bool {
+    pod.spec.as_ref().is_some_and(|it| it.node_name.is_some())
+}
+
 /// Whether a pod has been scheduled but has no IP address yet.
 fn is_new(pod: &Pod) -> bool {
-    let is_scheduled = pod
-        .spec
-        .as_ref()
-        .is_some_and(|spec| spec.node_name.is_some());
-    let runs = pod
-        .status
-        .as_ref()
-        .is_some_and(|status| status.pod_ip.is_some());
-    is_scheduled && !runs
+    is_scheduled(pod) && pod.status.as_ref().is_none_or(|it| it.pod_ip.is_none())
+}
+
+/// Assigns a pod to a node. The members of a Database get consecutive nodes.
+async fn bind(client: &Client, pod: &Pod) -> Result<()> {
+    let name = pod.name_any();
+    let numbers = name.split('-').filter_map(|it| it.parse::<u32>().ok());
+    let node = format!(
+        "node-{}",
+        numbers.map(|it| it as usize).sum::<usize>() % NODES
+    );
+    let binding = json!({"metadata": {"name": name}, "target": {"name": node}});
+    let (api, params) = (api(client, pod), PostParams::default());
+    let _: Value = api
+        .create_subresource("binding", &name, &params, &binding)
+        .await?;
+    Ok(())
 }
 
 async fn start(client: &Client, pod: &Pod, address: Ipv4Addr) -> Result<()> {

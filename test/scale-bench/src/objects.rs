@@ -1,7 +1,4 @@
-//! Counts and measures a namespace's objects, and selects those that the operator created for a
-//! Database.
-
-use std::collections::BTreeMap;
+//! Counts and measures the objects of one Database, and selects those that the operator created.
 
 use anyhow::Result;
 use backlot_api::labels;
@@ -12,16 +9,16 @@ use serde_json::Value;
 
 use crate::NAMESPACE;
 
-/// All objects in the first namespace, except Events.
+/// A Database and the objects that carry its label.
 pub struct Objects(Vec<DynamicObject>);
 
 impl Objects {
-    /// Lists all kinds.
+    /// Lists the objects of the Database `name` in the first namespace.
     ///
     /// # Errors
     ///
     /// Fails if the objects cannot be listed or serialized.
-    pub async fn list(client: &Client) -> Result<Self> {
+    pub async fn of(client: &Client, name: &str) -> Result<Self> {
         let mut objects = vec![];
         let discovery = Discovery::new(client.clone()).run().await?;
         for (kind, abilities) in discovery.groups().flat_map(ApiGroup::recommended_resources) {
@@ -30,7 +27,12 @@ impl Objects {
                 && kind.kind != "Event";
             if is_listed {
                 let api = Api::<DynamicObject>::namespaced_with(client.clone(), NAMESPACE, &kind);
-                for mut object in api.list(&ListParams::default()).await? {
+                let own = if kind.kind == "Database" {
+                    ListParams::default().fields(&format!("metadata.name={name}"))
+                } else {
+                    ListParams::default().labels(&format!("{}={name}", labels::DATABASE))
+                };
+                for mut object in api.list(&own).await? {
                     object.types = Some(kube::api::TypeMeta {
                         api_version: kind.api_version.clone(),
                         kind: kind.kind.clone(),
@@ -61,23 +63,10 @@ impl Objects {
         Ok(self.0.iter().map(size).sum::<Result<usize, _>>()?)
     }
 
-    /// Number of objects that were created or modified since `before`.
-    pub fn changed_since(&self, before: &Self) -> usize {
-        let version = |object: &DynamicObject| (object.uid(), object.resource_version());
-        let before: BTreeMap<_, _> = before.0.iter().map(version).collect();
-        let is_changed = |object: &&DynamicObject| {
-            let (uid, version) = version(object);
-            before.get(&uid) != Some(&version)
-        };
-        self.0.iter().filter(is_changed).count()
-    }
-
-    /// Returns the operator's objects for the Database `name` as create requests, with pods last.
-    pub fn made_for(&self, name: &str) -> Vec<DynamicObject> {
-        let ours = self.0.iter().filter(|object| {
-            let is_pattern = object.name_any().contains(name) && kind(object) != "Database";
-            is_pattern && !is_made_by_kubernetes(object)
-        });
+    /// Returns the objects that the operator created as create requests, with pods last.
+    pub fn made_by_operator(&self) -> Vec<DynamicObject> {
+        let all = self.0.iter();
+        let ours = all.filter(|it| kind(it) != "Database" && !is_made_by_kubernetes(it));
         let mut bare: Vec<_> = ours.cloned().map(without_observations).collect();
         bare.sort_by_key(|object| kind(object) == "Pod");
         bare

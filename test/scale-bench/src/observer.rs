@@ -22,6 +22,9 @@ use crate::log_progress;
 pub struct Seen {
     pods: HashMap<String, Milestones>,
     databases: HashMap<String, Conditions>,
+    /// Numbers of pods and Databases that have been ready.
+    ready_pods: usize,
+    ready_databases: usize,
     /// Number of times that a Database changed from Ready to not Ready.
     pub falls: usize,
 }
@@ -65,6 +68,7 @@ impl Seen {
         let conditions = pod.status.iter().flat_map(|status| &status.conditions);
         let mut conditions = conditions.flatten();
         if conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True") {
+            self.ready_pods += usize::from(seen.ready.is_none());
             seen.ready.get_or_insert(now);
         }
     }
@@ -83,6 +87,7 @@ impl Seen {
         seen.is_ready = is_ready;
         seen.judged = status.observed_generation.unwrap_or(0);
         if is_ready {
+            self.ready_databases += usize::from(seen.first_ready.is_none());
             seen.first_ready.get_or_insert_with(Instant::now);
             if is("Progressing", "False") {
                 seen.settled = seen.judged;
@@ -101,15 +106,14 @@ pub struct Span {
 }
 
 impl Span {
-    /// Returns the time from `start` to the earliest and the latest of `moments`, or `None` if
-    /// there are fewer than `count`.
-    fn of(moments: impl Iterator<Item = Instant>, start: Instant, count: usize) -> Option<Self> {
+    /// Returns the time from `start` to the earliest and the latest of `moments`.
+    fn of(moments: impl Iterator<Item = Instant>, start: Instant) -> Self {
         let seconds = moments.map(|moment| (moment - start).as_secs_f64());
         let seconds: Vec<f64> = seconds.collect();
-        (seconds.len() >= count).then(|| Self {
+        Self {
             first: seconds.iter().copied().fold(f64::INFINITY, f64::min),
             last: seconds.iter().copied().fold(0.0, f64::max),
-        })
+        }
     }
 }
 
@@ -182,10 +186,11 @@ impl Observer {
         time_limit: Duration,
     ) -> Result<PodTimes> {
         let find = |seen: &Seen| {
+            (seen.ready_pods >= count).then_some(())?;
             let ready = seen.pods.values().filter_map(|pod| pod.ready);
             Some(PodTimes {
-                ready: Span::of(ready, start, count)?,
-                exist: Span::of(seen.pods.values().map(|pod| pod.exists), start, count)?,
+                ready: Span::of(ready, start),
+                exist: Span::of(seen.pods.values().map(|pod| pod.exists), start),
             })
         };
         self.wait("all pods", time_limit, find).await
@@ -203,8 +208,9 @@ impl Observer {
         time_limit: Duration,
     ) -> Result<Span> {
         let find = |seen: &Seen| {
+            (seen.ready_databases >= count).then_some(())?;
             let ready = seen.databases.values().filter_map(|seen| seen.first_ready);
-            Span::of(ready, start, count)
+            Some(Span::of(ready, start))
         };
         self.wait("all Databases", time_limit, find).await
     }

@@ -1,9 +1,12 @@
 //! The operator as a plain process, with the environment that its chart gives it.
 
-use anyhow::{Context as _, Result};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep};
 
 use crate::control_plane::{ControlPlane, kubeconfig, spawn};
 use crate::usage::{self, Usage};
@@ -42,6 +45,28 @@ impl Operator {
     /// Fails if the process cannot be started or has already exited.
     pub fn usage(&self) -> Result<Usage> {
         usage::of(self.process.id().context("the operator has ended")?)
+    }
+
+    /// Waits until the process uses less than a tenth of a core.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the process has exited, or is still busy after `time_limit`.
+    pub async fn wait_until_idle(&self, time_limit: Duration) -> Result<()> {
+        const SAMPLE: Duration = Duration::from_secs(3);
+        let start = Instant::now();
+        loop {
+            let before = self.usage()?.cpu_seconds;
+            sleep(SAMPLE).await;
+            if self.usage()?.cpu_seconds - before < SAMPLE.as_secs_f64() / 10.0 {
+                return Ok(());
+            }
+            ensure!(
+                start.elapsed() < time_limit,
+                "the operator is still busy after {} s",
+                time_limit.as_secs()
+            );
+        }
     }
 
     /// Sends `signal` and waits for the process to exit.

@@ -1,6 +1,7 @@
 //! Resource usage from `/proc`. In the benchmark's PID namespace, `/proc` lists only its own
 //! processes but reports CPU totals for the whole machine.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
@@ -54,13 +55,24 @@ fn processor_seconds(process: &Path) -> Option<f64> {
     Some((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
 }
 
-/// Measures the CPU usage of unrelated processes, which distorts timings.
-pub struct BackgroundLoad {
-    since: Instant,
-    seconds: f64,
+/// The CPU time that was used during a phase.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CpuUse {
+    /// CPU seconds of the benchmark's processes, by program.
+    programs: BTreeMap<String, f64>,
+    /// Average number of cores that unrelated processes used, which distorts timings.
+    other_cores: f64,
 }
 
-impl BackgroundLoad {
+/// Measures CPU time from its creation onwards.
+pub struct CpuMeter {
+    since: Instant,
+    machine: f64,
+    programs: BTreeMap<String, f64>,
+}
+
+impl CpuMeter {
     /// Starts the measurement.
     ///
     /// # Errors
@@ -69,22 +81,40 @@ impl BackgroundLoad {
     pub fn new() -> Result<Self> {
         Ok(Self {
             since: Instant::now(),
-            seconds: seconds_of_others()?,
+            machine: seconds_of_machine()?,
+            programs: seconds_by_program()?,
         })
     }
 
-    /// Average number of cores that unrelated processes have used.
+    /// Returns the CPU time that was used so far.
     ///
     /// # Errors
     ///
     /// Fails if the required files in `/proc` cannot be read.
-    pub fn cores(&self) -> Result<f64> {
-        let taken = seconds_of_others()? - self.seconds;
-        Ok((taken / self.since.elapsed().as_secs_f64()).max(0.0))
+    pub fn read(&self) -> Result<CpuUse> {
+        let mut programs = seconds_by_program()?;
+        for (program, seconds) in &mut programs {
+            *seconds -= self.programs.get(program).unwrap_or(&0.0);
+        }
+        let others = seconds_of_machine()? - self.machine - programs.values().sum::<f64>();
+        Ok(CpuUse {
+            programs,
+            other_cores: (others / self.since.elapsed().as_secs_f64()).max(0.0),
+        })
     }
 }
 
-fn seconds_of_others() -> Result<f64> {
+fn seconds_by_program() -> Result<BTreeMap<String, f64>> {
+    let read = |process: &Path| {
+        let command = fs::read_to_string(process.join("cmdline")).ok()?;
+        let name = command.split('\0').next()?.to_owned();
+        Some((name, processor_seconds(process)?))
+    };
+    let processes = fs::read_dir("/proc")?.filter_map(|entry| read(&entry.ok()?.path()));
+    Ok(processes.collect())
+}
+
+fn seconds_of_machine() -> Result<f64> {
     let stat = fs::read_to_string("/proc/stat")?;
     let all = stat.lines().next().context("/proc/stat is empty")?;
     let ticks: Vec<f64> = all
@@ -93,6 +123,5 @@ fn seconds_of_others() -> Result<f64> {
         .collect();
     // user, nice, system, idle, iowait, irq, softirq; what follows is time of virtual machines.
     let busy = ticks.iter().take(7).sum::<f64>() - ticks.iter().skip(3).take(2).sum::<f64>();
-    let ours = fs::read_dir("/proc")?.filter_map(|entry| processor_seconds(&entry.ok()?.path()));
-    Ok(busy / TICKS_PER_SECOND - ours.sum::<f64>())
+    Ok(busy / TICKS_PER_SECOND)
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::control_plane::{self, ControlPlane};
 use crate::objects::{Objects, cluster_uid};
 use crate::observer::{Observer, PodTimes};
-use crate::usage::BackgroundLoad;
+use crate::usage::{CpuMeter, CpuUse};
 use crate::{NAMESPACE, log_progress, time_limit};
 
 /// Number of databases that are created concurrently, both with the operator and in the baseline
@@ -31,7 +31,7 @@ pub struct Measured {
     cpu_seconds: f64,
     objects: usize,
     revisions: usize,
-    other_cores: f64,
+    cpu: CpuUse,
 }
 
 /// The objects of one database, used as templates.
@@ -54,7 +54,7 @@ fn file(folder: &Path) -> PathBuf {
 pub fn keep_pattern(plane: &ControlPlane, objects: &Objects, name: &str) -> Result<()> {
     let pattern = Pattern {
         name: name.to_owned(),
-        objects: objects.made_for(name),
+        objects: objects.made_by_operator(),
     };
     ensure!(
         !pattern.objects.is_empty(),
@@ -86,7 +86,7 @@ pub async fn measure(plane: &ControlPlane, databases: usize) -> Result<Measured>
         "writing the {objects} objects of each of {databases} databases"
     ));
     let (observer, revision) = (Observer::new(plane, NAMESPACE), plane.revision().await?);
-    let (others, start, folder) = (BackgroundLoad::new()?, Instant::now(), plane.folder.clone());
+    let (meter, start, folder) = (CpuMeter::new()?, Instant::now(), plane.folder.clone());
     // A dedicated thread lets the writer's CPU time be measured separately.
     let writing = tokio::task::spawn_blocking(move || -> Result<f64> {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -102,7 +102,7 @@ pub async fn measure(plane: &ControlPlane, databases: usize) -> Result<Measured>
         cpu_seconds: writing.await??,
         objects,
         revisions: plane.revision().await? - revision,
-        other_cores: others.cores()?,
+        cpu: meter.read()?,
     })
 }
 

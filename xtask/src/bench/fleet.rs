@@ -11,7 +11,6 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 use backlot_dev_cluster::ControlPlaneParts;
-use backlot_dev_cluster::process::run_attached;
 use clap::{Args, value_parser};
 use serde_json::Value;
 
@@ -21,8 +20,9 @@ use super::table::{self, Run};
 #[derive(Args, Clone, Debug)]
 #[group(id = "fleet")]
 pub struct Arguments {
-    /// Numbers of databases.
-    #[arg(required = true, value_name = "N", value_parser = value_parser!(u32).range(1..=5000))]
+    /// Numbers of databases. Above 1,000, there is no baseline run, no scheduler and no controller
+    /// manager.
+    #[arg(required = true, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     databases: Vec<u32>,
     /// Also write everything that was measured to this file.
     #[arg(long, value_name = "FILE")]
@@ -31,6 +31,9 @@ pub struct Arguments {
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(10..=3600))]
     rest_seconds: u64,
 }
+
+/// The largest fleet that runs with the scheduler, the controller manager and a baseline.
+const MAX_COMPARED: u32 = 1000;
 
 /// The client that creates the objects.
 #[derive(Clone, Copy)]
@@ -63,7 +66,11 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         let run = Run {
             databases: *databases,
             operator: measure(Creator::Operator)?,
-            writer: measure(Creator::Writer)?,
+            writer: if *databases > MAX_COMPARED {
+                Value::Null
+            } else {
+                measure(Creator::Writer)?
+            },
         };
         runs.push(run);
         if let Some(file) = &arguments.json {
@@ -76,23 +83,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Builds the operator and the benchmark in release mode, and returns their directory.
+/// Builds the operator and the benchmark, and returns their directory.
 fn build() -> Result<PathBuf> {
-    let mut build = crate::cargo::cargo();
-    build.args(["build", "--release", "--locked"]).args([
-        "--bin",
-        "backlot-operator",
-        "--bin",
-        "backlot-scale-bench",
-    ]);
-    run_attached(&mut build)?;
-    // This program is target/PROFILE/xtask.
-    let own = std::env::current_exe()?;
-    let target = own
-        .ancestors()
-        .nth(2)
-        .context("this program is in no target folder")?;
-    Ok(target.join("release"))
+    let names = ["backlot-operator", "backlot-scale-bench"].map(str::to_owned);
+    let files = crate::image::build_binaries(&names, |_| ())?;
+    let folder = files[0].parent().context("the operator is in no folder")?;
+    Ok(folder.to_owned())
 }
 
 /// Runs `backlot-scale-bench` in new Linux namespaces and returns its results.
@@ -121,6 +117,7 @@ fn run_isolated(
         .args([who, "--databases", &databases.to_string()])
         .args(["--rest-seconds", &rest_seconds.to_string(), "--folder"])
         .arg(folder)
+        .args((databases > MAX_COMPARED).then_some("--minimal-control-plane"))
         // Do not inherit the caller's settings, such as proxies.
         .env_clear()
         .env("PATH", join_paths(programs)?)

@@ -5,9 +5,15 @@ mod backup;
 pub mod failover;
 mod fleet;
 mod hub;
+mod idle;
 mod link;
+mod member_cpu;
 mod migrate;
+mod mixed;
+mod operator_metrics;
+mod overhead;
 mod skeleton;
+mod statistics;
 mod table;
 mod witness;
 
@@ -31,11 +37,17 @@ enum Suite {
     Failover(failover::Arguments),
     /// One operator with many databases, compared with a client that only writes their objects.
     Fleet(fleet::Arguments),
+    /// API requests of the operator and CPU time of members while real databases are idle.
+    Idle(idle::Arguments),
+    /// Many real databases that lose a node under writes while all their backups are due.
+    Mixed(mixed::Arguments),
+    /// Throughput of a Database compared with the same engine in plain pods.
+    Overhead(overhead::Arguments),
     /// The hub's memory, requests and page, with many databases at several sites.
     Hub(hub::Arguments),
     /// Mirror lag and write downtime during a switchover, between two local clusters.
     Link(link::Arguments),
-    /// Speed, memory and size of backups and restores, compared with zstd and restic.
+    /// Duration and size of PostgreSQL backups and restores, compared with pgBackRest.
     Backup(backup::Arguments),
     /// Copy time and write gap of a live import, compared with the engine's dump and restore.
     Migrate(migrate::Arguments),
@@ -54,6 +66,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Suite::Skeleton(arguments) => skeleton::run(arguments),
         Suite::Failover(arguments) => failover::run(arguments),
         Suite::Fleet(arguments) => fleet::run(arguments),
+        Suite::Idle(arguments) => idle::run(arguments),
+        Suite::Mixed(arguments) => mixed::run(arguments),
+        Suite::Overhead(arguments) => overhead::run(arguments),
         Suite::Hub(arguments) => hub::run(arguments),
         Suite::Link(arguments) => link::run(arguments),
         Suite::Migrate(arguments) => migrate::run(arguments),

@@ -13,6 +13,7 @@ use backlot_e2e::profile::Profile;
 use clap::Args;
 use serde_json::Value;
 
+use super::operator_metrics::{gained, requests};
 use crate::install::{self, kubectl, local_cluster};
 
 /// Arguments of `bench skeleton`.
@@ -22,9 +23,6 @@ use crate::install::{self, kubectl, local_cluster};
 pub struct Arguments {
     #[command(flatten)]
     install: install::Arguments,
-    /// Seconds of the idle measurement.
-    #[arg(long, default_value_t = 60)]
-    idle_seconds: u64,
 }
 
 /// Namespace of the measured Databases.
@@ -41,8 +39,7 @@ const KINDS: &[&str] = &[
     "serviceaccounts",
 ];
 
-/// Installs the operator on a running local cluster, then measures the cost of creating and running
-/// a Database.
+/// Installs the operator on a running local cluster, then measures the cost of creating a Database.
 ///
 /// # Errors
 ///
@@ -56,7 +53,6 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     for profile in arguments.install.types.profiles()? {
         creation(&operator, &kubectl, &profile)?;
     }
-    idle(&operator, arguments.idle_seconds)?;
     memory()?;
     sizes()?;
     kubectl.remove_namespace()
@@ -144,68 +140,6 @@ fn objects(kubectl: &Kubectl) -> Result<BTreeMap<String, usize>> {
             ))
         })
         .collect()
-}
-
-/// Counts the requests of all operator replicas by method. Watches are counted separately.
-fn requests(operator: &Kubectl) -> Result<BTreeMap<String, u64>> {
-    let pods = operator.list("pods", "app.kubernetes.io/name=backlot-operator")?;
-    let mut counts = BTreeMap::new();
-    for pod in pods {
-        let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-        let path = format!("/api/v1/namespaces/backlot-system/pods/{name}:8080/proxy/metrics");
-        for line in operator
-            .run(&["get", "--raw", &path])?
-            .lines()
-            .filter(|line| line.starts_with("backlot_api_requests_total{"))
-        {
-            let method = line
-                .split("method=\"")
-                .nth(1)
-                .and_then(|rest| rest.split('"').next())
-                .unwrap_or_default();
-            let key = if line.contains("watch=\"true\"") {
-                "WATCH"
-            } else {
-                method
-            };
-            let count: u64 = line
-                .rsplit(' ')
-                .next()
-                .and_then(|count| count.parse().ok())
-                .unwrap_or_default();
-            *counts.entry(key.to_owned()).or_insert(0) += count;
-        }
-    }
-    Ok(counts)
-}
-
-/// Returns the increase in the request count for the HTTP `method` from `before` to `after`. The
-/// result is too low if an operator replica restarted in between, which resets its counters.
-fn gained(after: &BTreeMap<String, u64>, before: &BTreeMap<String, u64>, method: &str) -> u64 {
-    after
-        .get(method)
-        .unwrap_or(&0)
-        .saturating_sub(*before.get(method).unwrap_or(&0))
-}
-
-fn idle(operator: &Kubectl, seconds: u64) -> Result<()> {
-    let before = requests(operator)?;
-    sleep(Duration::from_secs(seconds));
-    let after = requests(operator)?;
-    let per_minute: BTreeMap<_, _> = after
-        .keys()
-        .map(|method| {
-            (
-                method.clone(),
-                gained(&after, &before, method) * 60 / seconds,
-            )
-        })
-        .filter(|(_, count)| *count > 0)
-        .collect();
-    println!(
-        "idle: the operator's API requests per minute, all replicas, {seconds} s: {per_minute:?}"
-    );
-    Ok(())
 }
 
 /// Prints the resident memory of the operator and the agents. Reads the host's `/proc`, which

@@ -21,91 +21,84 @@ pub struct Run {
 type Row = (&'static str, &'static str, fn(&Run) -> String);
 
 const ROWS: &[Row] = &[
-    ("objects a database, KB of JSON", "", |run| {
+    ("Members", "", |run| format!("{}", run.operator("/members"))),
+    ("Objects of a database, and their JSON in KB", "", |run| {
         let kilobytes = run.operator("/creation/bytes") / 1000.0;
         format!("{:.0}, {kilobytes:.0}", run.operator("/creation/objects"))
     }),
-    ("API calls a database", "≤ 30", |run| {
-        format!("{:.1}", run.calls().values().sum::<f64>())
+    ("API calls per database", "", |run| {
+        let calls = run.calls();
+        format!("{:.1} ({})", calls.values().sum::<f64>(), list(calls))
     }),
-    ("by verb", "", |run| {
-        let verbs = run
-            .calls()
-            .into_iter()
-            .map(|(verb, count)| format!("{verb} {count:.1}"));
-        verbs.collect::<Vec<_>>().join(", ")
-    }),
-    ("views given to agents, a database", "", |run| {
+    ("Cluster views sent per database", "", |run| {
         format!("{:.1}", run.operator("/creation/views"))
     }),
-    ("etcd revisions a database, and the writer's", "", |run| {
+    ("etcd revisions per database (baseline)", "", |run| {
         let writer = run.writer("/revisions") / f64::from(run.databases);
-        format!("{:.0}, {writer:.0}", run.operator("/creation/revisions"))
+        format!("{:.0} ({writer:.0})", run.operator("/creation/revisions"))
     }),
-    (
-        "until all pods exist: s, × the writer",
-        "≤ 1.25 ×",
-        |run| run.times("/creation/pods/exist/last", "/pods/exist/last"),
-    ),
-    ("until all pods are Ready", "≤ 1.25 ×", |run| {
-        run.times("/creation/pods/ready/last", "/pods/ready/last")
-    }),
-    ("until all Databases are Ready", "≤ 1.25 ×", |run| {
-        run.times("/creation/databases/last", "/pods/ready/last")
-    }),
-    ("until the first Database is Ready: s", "", |run| {
+    ("First Database ready, s", "", |run| {
         format!("{:.1}", run.operator("/creation/databases/first"))
     }),
-    ("operator's CPU: s, × the writer", "≤ 3 ×", |run| {
-        run.times("/creation/usage/cpuSeconds", "/cpuSeconds")
+    (
+        "All Databases ready, s (ratio to baseline)",
+        "≤ 1.5",
+        |run| {
+            let seconds = run.operator("/creation/databases/last");
+            format!(
+                "{seconds:.1} ({:.2})",
+                seconds / run.writer("/pods/ready/last")
+            )
+        },
+    ),
+    ("CPU seconds by program", "", |run| {
+        list(numbers(&run.operator, "/creation/cpu/programs"))
     }),
-    ("operator's memory: MB, at most and then", "≤ 50", |run| {
-        let usage = ["peakMemoryMb", "memoryMb"].map(|name| format!("/creation/usage/{name}"));
-        let [peak, rest] = usage.map(|pointer| run.operator(&pointer));
-        format!("{peak:.0}, {rest:.0}")
+    ("CPU seconds by program in the baseline", "", |run| {
+        list(numbers(&run.writer, "/cpu/programs"))
     }),
-    ("Ready Databases shown as not Ready", "0", |run| {
+    (
+        "Peak operator memory: creation, restart, MB",
+        "≤ 50 at 370, ≤ 800 at 10,000",
+        |run| {
+            let [creation, restart] = ["creation", "restart"]
+                .map(|it| run.operator(&format!("/{it}/usage/peakMemoryMb")));
+            format!("{creation:.0}, {restart:.0}")
+        },
+    ),
+    ("Ready Databases reported as not ready", "0", |run| {
         format!("{:.0}", run.operator("/creation/falls"))
     }),
-    ("at rest: requests, writes a minute", "≤ 30, 0", |run| {
+    ("Idle requests and writes per minute", "no writes", |run| {
         let rest = ["callsPerMinute", "writesPerMinute"].map(|name| format!("/rest/{name}"));
         let [calls, writes] = rest.map(|pointer| run.operator(&pointer));
         format!("{calls:.0}, {writes:.0}")
     }),
-    ("at rest: % of a core", "", |run| {
+    ("Idle CPU, % of a core", "", |run| {
         format!("{:.1}", run.operator("/rest/cores") * 100.0)
     }),
-    ("restart: leads after s", "", |run| {
-        run.succession("restart")
+    ("Leadership after a restart, s", "", |run| {
+        run.takeover("restart")
     }),
-    ("second operator takes over after s", "", |run| {
-        run.succession("takeover")
+    ("Takeover by the second replica, s", "", |run| {
+        run.takeover("takeover")
     }),
-    ("one edit at rest: s until judged, p50 and p99", "", |run| {
-        run.reaction("edits/judged")
+    ("Edit applied when idle, p50 / p99, s", "p99 ≤ 2", |run| {
+        run.latency("edits")
     }),
-    ("until settled", "p99 ≤ 1", |run| {
-        run.reaction("edits/settled")
+    ("Edit applied after a restart", "p99 ≤ 2", |run| {
+        run.latency("editsAfterRestart")
     }),
-    (
-        "one edit while N others are created: until judged",
-        "",
-        |run| run.reaction("editsDuringCreation/judged"),
-    ),
-    ("until settled", "p99 ≤ 1", |run| {
-        run.reaction("editsDuringCreation/settled")
+    ("Edit applied during creation", "p99 ≤ 2", |run| {
+        run.latency("editsDuringCreation")
     }),
-    (
-        "cores that others took meanwhile, and in the writer's run",
-        "",
-        |run| {
-            let [operator, writer] = [
-                run.operator("/creation/otherCores"),
-                run.writer("/otherCores"),
-            ];
-            format!("{operator:.1}, {writer:.1}")
-        },
-    ),
+    ("Cores used by other processes (baseline)", "", |run| {
+        let writer = run.writer("/cpu/otherCores");
+        format!(
+            "{:.1} ({writer:.1})",
+            run.operator("/creation/cpu/otherCores")
+        )
+    }),
 ];
 
 impl Run {
@@ -119,38 +112,45 @@ impl Run {
 
     /// Calls for each database, by verb.
     fn calls(&self) -> BTreeMap<&str, f64> {
-        let calls = self
-            .operator
-            .pointer("/creation/calls")
-            .and_then(Value::as_object);
         let mut verbs = BTreeMap::new();
-        for (call, count) in calls.into_iter().flatten() {
+        for (call, count) in numbers(&self.operator, "/creation/calls") {
             let verb = call.split(' ').next().unwrap_or_default();
-            *verbs.entry(verb).or_insert(0.0) += count.as_f64().unwrap_or(f64::NAN);
+            *verbs.entry(verb).or_insert(0.0) += count;
         }
         verbs
     }
 
-    fn times(&self, operator: &str, writer: &str) -> String {
-        let seconds = self.operator(operator);
-        format!("{seconds:.1}, {:.2} ×", seconds / self.writer(writer))
-    }
-
-    fn succession(&self, name: &str) -> String {
-        let [seconds, calls, objects, views, falls] =
-            ["seconds", "calls", "objectsChanged", "views", "falls"]
+    fn takeover(&self, name: &str) -> String {
+        let [seconds, calls, writes, views, falls] =
+            ["seconds", "calls", "writes", "views", "falls"]
                 .map(|field| self.operator(&format!("/{name}/{field}")));
         format!(
-            "{seconds:.1}; {calls:.0} calls, {objects:.0} objects changed, {views:.0} views, \
-             {falls:.0} wrong status"
+            "{seconds:.1} ({calls:.0} calls, {writes:.0} writes, {views:.0} views, {falls:.0} \
+             reported as not ready)"
         )
     }
 
-    fn reaction(&self, name: &str) -> String {
-        let [middle, slowest] =
-            ["p50", "p99"].map(|part| self.operator(&format!("/{name}/{part}")));
-        format!("{middle:.2}, {slowest:.2}")
+    fn latency(&self, name: &str) -> String {
+        let [median, slowest] =
+            ["p50", "p99"].map(|part| self.operator(&format!("/{name}/settled/{part}")));
+        format!("{median:.2} / {slowest:.2}")
     }
+}
+
+/// Returns the numbers in the JSON object at `pointer`.
+fn numbers<'a>(measured: &'a Value, pointer: &str) -> BTreeMap<&'a str, f64> {
+    let entries = measured.pointer(pointer).and_then(Value::as_object);
+    let entries = entries.into_iter().flatten();
+    entries
+        .filter_map(|(name, value)| Some((name.as_str(), value.as_f64()?)))
+        .collect()
+}
+
+fn list(numbers: BTreeMap<&str, f64>) -> String {
+    let entries = numbers
+        .into_iter()
+        .map(|(name, it)| format!("{name} {it:.1}"));
+    entries.collect::<Vec<_>>().join(", ")
 }
 
 /// Returns a measurement, or NaN so that a missing value is visible in the table.
@@ -161,18 +161,18 @@ fn number(measured: &Value, pointer: &str) -> f64 {
         .unwrap_or(f64::NAN)
 }
 
-/// Renders the table.
+/// Renders the table. A dash marks a value that was not measured.
 pub fn text(runs: &[Run]) -> String {
     let columns = runs.iter().map(|run| format!(" N = {} |", run.databases));
     let mut lines = vec![
-        format!("| | goal |{}", columns.collect::<String>()),
+        format!("| Measurement | Target |{}", columns.collect::<String>()),
         format!("|---|---|{}", "---|".repeat(runs.len())),
     ];
     lines.extend(ROWS.iter().map(|(name, goal, value)| {
         let cells = runs.iter().map(|run| format!(" {} |", value(run)));
         format!("| {name} | {goal} |{}", cells.collect::<String>())
     }));
-    lines.join("\n")
+    lines.join("\n").replace("NaN", "–")
 }
 
 #[cfg(test)]
@@ -192,11 +192,11 @@ mod tests {
         };
         let text = text(&[run]);
         assert!(
-            text.contains("| by verb |  | get 1.0, patch 5.0 |"),
+            text.contains("| API calls per database |  | 6.0 (get 1.0, patch 5.0) |"),
             "{text}"
         );
         assert!(
-            text.contains("| until all Databases are Ready | ≤ 1.25 × | 5.0, 1.25 × |"),
+            text.contains("(ratio to baseline) | ≤ 1.5 | 5.0 (1.25) |"),
             "{text}"
         );
     }

@@ -7,6 +7,7 @@ use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, DeletionPolicy, GroupStatus, MemberRecord};
 use backlot_api::labels;
 use backlot_standard::request::MemberState;
+use backlot_standard::result::DataState;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition,
@@ -16,14 +17,16 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
+use crate::lifecycle::adoption::has_older_volume;
 use crate::model::quantity::{self, format_bytes};
 use crate::model::reason::{Activity, paused, stuck, working};
-use crate::model::snapshot::{Snapshot, annotation, belongs_to, label};
+use crate::model::snapshot::{Observed, Snapshot, annotation, belongs_to, label};
 use crate::model::{names, pods};
 use crate::planning::build::Kind;
 use crate::planning::cluster::Group;
 use crate::planning::desired::Desired;
 use crate::planning::plan::{Plan, Target, Write};
+use crate::records::{bootstrap_record, origin};
 use crate::security::escrow;
 
 /// Time for the storage driver and the kubelet to expand a mounted volume. The kubelet syncs once a
@@ -300,6 +303,9 @@ pub(crate) fn keep(
     groups: &[GroupStatus],
     plan: &mut Plan,
 ) {
+    if !may_hold_data(snapshot, desired, groups) {
+        return;
+    }
     let members = groups.iter().flat_map(|group| &group.members);
     let needed: BTreeSet<String> = members
         .filter(|member| member.state != MemberState::Left)
@@ -314,6 +320,21 @@ pub(crate) fn keep(
         }
     };
     set_reclaim_policies(snapshot, &desired.cluster_uid, policy, plan);
+}
+
+/// Whether any volume may hold data. New volumes stay empty until the bootstrap record is written.
+/// One patch then sets both the reclaim policy and the copy of the cluster Secret, before the
+/// bootstrap is requested.
+fn may_hold_data(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> bool {
+    let is_suspect = |member: &MemberRecord| {
+        let status = snapshot.agents.get(&member.name).and_then(Observed::known);
+        member.state != MemberState::New
+            || status.is_some_and(|it| it.data.is_some_and(|data| data != DataState::Fresh))
+            || has_older_volume(snapshot, &desired.manifest, &member.name)
+    };
+    !matches!(bootstrap_record::read(snapshot), Ok(None))
+        || origin::of(&snapshot.database).is_some()
+        || groups.iter().flat_map(|it| &it.members).any(is_suspect)
 }
 
 /// Sets the reclaim policy of each volume of a cluster according to `policy`.

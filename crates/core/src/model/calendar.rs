@@ -1,7 +1,7 @@
 //! Parses cron schedules and durations. The time zone database is compiled in.
 
-use chrono_tz::Tz;
 use croner::Cron;
+use jiff::tz::TimeZoneDatabase;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 /// Why a cron schedule has no next occurrence.
@@ -15,8 +15,6 @@ pub(crate) enum ScheduleError {
     Syntax(croner::errors::CronError),
     #[error("the schedule never matches a date")]
     NeverMatches,
-    #[error(transparent)]
-    OutOfRange(jiff::Error),
 }
 
 /// Error for a string that is not a valid duration or is outside the permitted range.
@@ -38,18 +36,18 @@ pub(crate) fn next(
     then: Timestamp,
 ) -> Result<Timestamp, ScheduleError> {
     let name = time_zone.unwrap_or("UTC");
-    let zone = name
-        .parse::<Tz>()
+    let zone = TimeZoneDatabase::bundled()
+        .get(name)
         .map_err(|_| ScheduleError::UnknownTimeZone(name.to_owned()))?;
     if !schedule.starts_with('@') && schedule.split_whitespace().count() != 5 {
         return Err(ScheduleError::FieldCount);
     }
     let cron = schedule.parse::<Cron>().map_err(ScheduleError::Syntax)?;
-    let then = chrono::DateTime::from_timestamp(then.as_second(), 0).unwrap_or_default();
+    let then = Timestamp::from_second(then.as_second()).unwrap_or(then);
     let next = cron
-        .find_next_occurrence(&then.with_timezone(&zone), false)
+        .find_next_occurrence(&then.to_zoned(zone), false)
         .map_err(|_| ScheduleError::NeverMatches)?;
-    Timestamp::from_second(next.timestamp()).map_err(ScheduleError::OutOfRange)
+    Ok(next.timestamp())
 }
 
 /// Parses a duration such as `90s`, `4h` or `30d`. Fails if the duration is invalid or outside

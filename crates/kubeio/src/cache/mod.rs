@@ -22,8 +22,7 @@ use crate::deadline::WATCH_SECONDS;
 use crate::errors::describe;
 use crate::item::Item;
 use index::Index;
-pub use storage::Storage;
-use storage::Stored;
+pub use storage::{Storage, Stored};
 
 /// Page size of list requests. A page is held in memory unstripped, and users can make objects
 /// large.

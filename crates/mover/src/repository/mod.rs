@@ -157,6 +157,8 @@ impl Repository {
             config.set_datapack_size = Some("16MiB".parse().map_err(anyhow::Error::msg)?);
             config.set_datapack_growfactor = Some(0);
             config.set_compression = Some(1);
+            // The search for a chunk boundary skips this many bytes, and is slower than compression.
+            config.set_chunk_min_size = Some("1MiB".parse().map_err(anyhow::Error::msg)?);
             closed.init(&password, &KeyOptions::default(), &config)
         } else {
             closed.open(&password)

@@ -7,12 +7,12 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use backlot_api::Shared;
 use backlot_core::model::snapshot::Observed;
-use backlot_kubeio::cache::Key;
+use backlot_kubeio::cache::{Key, Storage, Stored};
 use backlot_standard::layout::{self, names};
 use backlot_standard::operation::{OperationAction, OperationReport, OperationRequest};
 use backlot_standard::request::CallReason;
@@ -23,6 +23,7 @@ use hyper::Method;
 use k8s_openapi::api::core::v1::Secret;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -37,12 +38,29 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Time that members have to report after this process starts watching their Database. Until then,
 /// a member without a report is unknown. Afterwards it is unhealthy.
 const INITIAL_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Added to [`INITIAL_REPORT_TIMEOUT`] per watched Database, because a new process connects to all
-/// members at once.
+/// Time between the first connections to two members. A new process must connect to all members,
+/// and unpaced handshakes would delay every reconcile.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(1);
+/// Added to [`INITIAL_REPORT_TIMEOUT`] per watched Database, in case the operator has too little
+/// CPU time to keep up with [`CONNECT_INTERVAL`].
 const EXTRA_TIME_PER_DATABASE: Duration = Duration::from_millis(5);
 /// The only field of an agent operation's output that the operator needs: the engine's ID for the
 /// member. The bootstrap (`found`) and `join` commands return it.
 const RETAINED_OUTPUT_KEY: &str = "engineId";
+
+/// How the members' latest reports are held in memory.
+static REPORTS: LazyLock<Storage<MemberStatus>> = LazyLock::new(Storage::encoded);
+
+/// A member's latest report, or the reason why there is none. `None` until the first connection
+/// attempt has a result.
+type Report = Option<Result<Stored<MemberStatus>, String>>;
+
+fn load(report: &Report) -> Option<Observed<MemberStatus>> {
+    Some(match report.as_ref()? {
+        Ok(status) => Observed::Known(Arc::unwrap_or_clone(status.load())),
+        Err(cause) => Observed::Unknown(cause.clone()),
+    })
+}
 
 /// The addresses and TLS credentials needed to connect to the agents of one database cluster.
 #[derive(Clone, Debug)]
@@ -53,6 +71,8 @@ pub struct Access {
     pub secret: Shared<Secret>,
     /// Name and current IP address of each member.
     pub members: Vec<(String, String)>,
+    /// Whether to connect at once, ahead of the members of other Databases.
+    pub is_urgent: bool,
 }
 
 /// Client interface to member agents. Tests implement it with in-memory members.
@@ -95,14 +115,17 @@ type ChangeCallback = Arc<dyn Fn(&Key) + Send + Sync>;
 /// Implementation of [`Agents`] over the network.
 pub struct NetworkAgents {
     clusters: Mutex<HashMap<Key, Cluster>>,
+    /// The earliest time at which the next Database's members may be connected.
+    next_turn: Mutex<Instant>,
     on_change: ChangeCallback,
 }
 
 struct Cluster {
-    /// The PEM certificates from which the TLS identity was built. Connections are reopened when
-    /// these change, but not when other entries of the cluster's Secret do.
-    certificate: Vec<u8>,
+    /// Digest of the certificates from which the TLS identity was built. Connections are reopened
+    /// when these change, but not when other entries of the cluster's Secret do.
+    certificate: [u8; 32],
     identity: Identity,
+    /// When the watches started, or will start.
     since: Instant,
     /// Number of mutating requests sent to the members, plus changes of their health. Each
     /// invalidates cached query results.
@@ -116,13 +139,12 @@ struct Member {
     /// Pending agent calls for DatabaseObjects. They are tracked separately because they can be
     /// numerous and slow, and must not delay configuration updates.
     object_calls: Calls,
-    /// The member's latest status from the open watch; `None` until the first one arrives.
-    status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
+    status: Arc<Mutex<Report>>,
     task: JoinHandle<()>,
 }
 
 impl Member {
-    fn status(&self) -> MutexGuard<'_, Option<Observed<MemberStatus>>> {
+    fn status(&self) -> MutexGuard<'_, Report> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -139,6 +161,7 @@ impl NetworkAgents {
     pub fn new(on_change: impl Fn(&Key) + Send + Sync + 'static) -> Self {
         Self {
             clusters: Mutex::default(),
+            next_turn: Mutex::new(Instant::now()),
             on_change: Arc::new(on_change),
         }
     }
@@ -153,6 +176,17 @@ impl NetworkAgents {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Cluster>> {
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reserves time for the first connections to `members` members, and returns its start.
+    fn take_turn(&self, members: usize) -> Instant {
+        let mut next = self
+            .next_turn
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let turn = Instant::now().max(*next);
+        *next = turn + CONNECT_INTERVAL * u32::try_from(members).unwrap_or(0);
+        turn
     }
 
     /// Sends a mutating request or, if `request_key` is set, a read-only query. A mutating request
@@ -203,7 +237,8 @@ impl Agents for NetworkAgents {
         let data = access.secret.data.as_ref();
         let certificates = [pki::OPERATOR_CERTIFICATE, pki::CA_CERTIFICATE];
         let certificates = certificates.iter().filter_map(|it| data?.get(*it));
-        let certificate: Vec<u8> = certificates.flat_map(|it| &it.0).copied().collect();
+        let digest = certificates.fold(Sha256::new(), |digest, it| digest.chain_update(&it.0));
+        let certificate: [u8; 32] = digest.finalize().into();
         let mut clusters = self.lock();
         if clusters
             .get(key)
@@ -220,7 +255,7 @@ impl Agents for NetworkAgents {
             let cluster = Cluster {
                 certificate,
                 identity,
-                since: Instant::now(),
+                since: self.take_turn(access.members.len()),
                 change_count: Arc::default(),
                 members: HashMap::new(),
             };
@@ -229,6 +264,11 @@ impl Agents for NetworkAgents {
         let Some(cluster) = clusters.get_mut(key) else {
             return;
         };
+        if access.is_urgent && cluster.since > Instant::now() {
+            // Replace the watches that are waiting for their turn.
+            cluster.since = Instant::now();
+            cluster.members.clear();
+        }
         cluster.members.retain(|name, known| {
             let is_here = |(member, address): &(String, String)| {
                 member == name && endpoint(address) == known.peer.address
@@ -243,6 +283,7 @@ impl Agents for NetworkAgents {
             let peer = Peer::new(endpoint(address), name, cluster.identity.clone());
             let status = Arc::new(Mutex::new(None));
             let task = tokio::spawn(watch(
+                cluster.since,
                 peer.clone(),
                 key.clone(),
                 Arc::clone(&status),
@@ -270,7 +311,7 @@ impl Agents for NetworkAgents {
             .get(key)
             .and_then(|cluster| cluster.members.get(member));
         known.map_or(Observed::Absent, |member| {
-            let status = member.status().clone();
+            let status = load(&member.status());
             status.unwrap_or_else(|| {
                 Observed::Unknown(
                     "the operator has not connected to the member's agent yet".to_owned(),
@@ -285,12 +326,7 @@ impl Agents for NetworkAgents {
         let timeout =
             INITIAL_REPORT_TIMEOUT + EXTRA_TIME_PER_DATABASE.saturating_mul(database_count);
         clusters.get(key).is_none_or(|cluster| {
-            let has_reported = |member: &Member| {
-                let status = member.status();
-                status
-                    .as_ref()
-                    .is_some_and(|status| status.known().is_some())
-            };
+            let has_reported = |member: &Member| matches!(*member.status(), Some(Ok(_)));
             cluster.since.elapsed() >= timeout || cluster.members.values().all(has_reported)
         })
     }
@@ -381,34 +417,40 @@ fn strip_output(mut report: MemberStatus) -> MemberStatus {
 }
 
 async fn watch(
+    start: Instant,
     peer: Peer,
     key: Key,
-    status: Arc<Mutex<Option<Observed<MemberStatus>>>>,
+    status: Arc<Mutex<Report>>,
     change_count: Arc<AtomicU64>,
     on_change: ChangeCallback,
 ) {
-    let put = |value| {
-        let mut present = status.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_changed = has_changed(present.as_ref(), &value);
-        if has_health_changed(present.as_ref(), &value) {
+    let put = |report: Result<MemberStatus, String>| {
+        let next = report
+            .clone()
+            .map_or_else(Observed::Unknown, Observed::Known);
+        let mut stored = status.lock().unwrap_or_else(PoisonError::into_inner);
+        let present = load(&stored);
+        let has_changed = has_changed(present.as_ref(), &next);
+        if has_health_changed(present.as_ref(), &next) {
             change_count.fetch_add(1, Ordering::Relaxed);
         }
-        *present = Some(value);
-        drop(present);
+        *stored = Some(report.map(|it| REPORTS.store(it)));
+        drop(stored);
         if has_changed {
             on_change(&key);
         }
     };
+    tokio::time::sleep_until(start).await;
     let mut backoff = INITIAL_BACKOFF;
     loop {
         let error = peer
             .watch("/v1/watch", |report| {
                 backoff = INITIAL_BACKOFF;
-                put(Observed::Known(strip_output(report)));
+                put(Ok(strip_output(report)));
             })
             .await;
         tracing::debug!(database = %key, peer = %peer.name, %error, "the member's status stream ended; reconnecting");
-        put(Observed::Unknown(error.to_string()));
+        put(Err(error.to_string()));
         tokio::time::sleep(backoff).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
     }
@@ -498,6 +540,7 @@ mod tests {
             cluster_uid: "u".into(),
             secret: secret.into(),
             members: vec![("orders-0".into(), address.into())],
+            is_urgent: false,
         }
     }
 
@@ -516,6 +559,23 @@ mod tests {
         let answer = agents.put_view(&key, "orders-0", &view).await;
         assert!(matches!(answer, Err(CallError::Late)), "{answer:?}");
         assert!(began.elapsed() < Duration::from_secs(1));
+    }
+
+    #[tokio::test]
+    async fn first_connections_are_paced_unless_they_are_urgent() {
+        let (key, agents) = (Key::global("orders"), NetworkAgents::new(|_| {}));
+        let mut access = access("127.0.71.2");
+        let listener = tokio::net::TcpListener::bind(endpoint("127.0.71.2"))
+            .await
+            .unwrap();
+        let connects_within =
+            async |time| tokio::time::timeout(time, listener.accept()).await.is_ok();
+        agents.take_turn(1_000_000);
+        agents.follow(&key, &access);
+        assert!(!connects_within(Duration::from_millis(100)).await);
+        access.is_urgent = true;
+        agents.follow(&key, &access);
+        assert!(connects_within(Duration::from_mins(1)).await);
     }
 
     #[tokio::test(start_paused = true)]

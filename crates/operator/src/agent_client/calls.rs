@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::agent_client::connection::CallError;
 
@@ -37,6 +37,17 @@ impl Calls {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Discards expired responses, and returns the remaining calls.
+    fn unexpired(&self) -> MutexGuard<'_, Late> {
+        let mut late = self.lock();
+        late.retain(|_, call| match call {
+            LateCall::InFlight => true,
+            LateCall::Completed { at, .. } => at.elapsed() < LATE_RESPONSE_TTL,
+        });
+        late.shrink_to_fit();
+        late
+    }
+
     /// Returns the cached response for `request_key`, or runs `call`.
     ///
     /// A slow call returns [`CallError::Late`] and continues in the background. No other request is
@@ -50,11 +61,7 @@ impl Calls {
         notify: impl FnOnce() + Send + 'static,
     ) -> Response {
         {
-            let mut late = self.lock();
-            late.retain(|_, call| match call {
-                LateCall::InFlight => true,
-                LateCall::Completed { at, .. } => at.elapsed() < LATE_RESPONSE_TTL,
-            });
+            let mut late = self.unexpired();
             if let Some(LateCall::Completed { response, .. }) = late.get(&request_key) {
                 let response = response.clone();
                 if is_single_use {
@@ -79,6 +86,9 @@ impl Calls {
                 .lock()
                 .insert(request_key, LateCall::Completed { at, response });
             notify();
+            // An idle member receives no further call that would free the response.
+            sleep(LATE_RESPONSE_TTL).await;
+            drop(calls.unexpired());
         });
         Err(CallError::Late)
     }

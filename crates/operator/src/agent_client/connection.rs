@@ -18,14 +18,12 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{
-    AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
-};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{sleep, timeout};
-use tokio_rustls::client::TlsStream;
+use tokio_rustls::TlsConnector;
 
+use crate::agent_client::line_stream::{LineStream, StreamError};
 use crate::security::pki;
 
 /// Timeout for the TCP handshake and, separately, for the TLS handshake.
@@ -36,14 +34,14 @@ static HANDSHAKES: Semaphore = Semaphore::const_new(256);
 /// Timeout for the response headers and, separately, for the response body.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection is kept for reuse. Calls to a member come in bursts.
-const CONNECTION_TTL: Duration = Duration::from_secs(5);
+const CONNECTION_TTL: Duration = Duration::from_secs(3);
 /// Maximum size of a response or a watch line, in bytes. A report is usually a few KiB, and takes
 /// sixteen times as much memory once parsed.
 pub const MAX_REPORT_BYTES: usize = 256 << 10;
 /// Maximum size of a manifest response, in bytes. A manifest may contain 1 MiB of YAML.
 pub const MAX_MANIFEST_BYTES: usize = 4 << 20;
-/// Size of a watch's read buffer, in bytes.
-const WATCH_BUFFER: usize = 1 << 10;
+/// Size of the read buffer of a call. Hundreds of connections are open while a fleet is created.
+const READ_BUFFER_BYTES: usize = 2 << 10;
 /// Time after which a peer that acknowledges no packets is disconnected. Determines how quickly a
 /// node failure is detected.
 pub const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(6);
@@ -233,7 +231,11 @@ impl Peer {
         }
     }
 
-    async fn connect(&self) -> Result<TlsStream<TcpStream>, CallError> {
+    /// Opens a TCP connection, and runs the TLS `handshake` on it.
+    async fn connect<S, E: std::fmt::Display, F: Future<Output = Result<S, E>>>(
+        &self,
+        handshake: impl FnOnce(TcpStream, Arc<rustls::ClientConfig>, ServerName<'static>) -> F,
+    ) -> Result<S, CallError> {
         let name = ServerName::try_from(self.name.clone()).map_err(|error| self.failed(&error))?;
         let stream = self.within_deadline(TcpStream::connect(&self.address));
         let stream = stream.await?;
@@ -242,13 +244,13 @@ impl Peer {
             .and_then(|()| enable_keepalive(&stream));
         ready.map_err(|error| self.failed(&error))?;
         let _permit = HANDSHAKES.acquire().await;
-        let connector = tokio_rustls::TlsConnector::from(Arc::clone(&self.identity.config));
-        self.within_deadline(connector.connect(name, stream)).await
+        let config = Arc::clone(&self.identity.config);
+        self.within_deadline(handshake(stream, config, name)).await
     }
 
-    async fn within_deadline<T>(
+    async fn within_deadline<T, E: std::fmt::Display>(
         &self,
-        step: impl Future<Output = std::io::Result<T>>,
+        step: impl Future<Output = Result<T, E>>,
     ) -> Result<T, CallError> {
         let outcome = timeout(CONNECT_TIMEOUT, step).await;
         let outcome = outcome.map_err(|_| self.failed(&"timed out"))?;
@@ -263,8 +265,12 @@ impl Peer {
         {
             return Ok(sender);
         }
-        let stream = TokioIo::new(self.connect().await?);
-        let (sender, connection) = http1::handshake(stream)
+        let stream =
+            self.connect(|tcp, config, name| TlsConnector::from(config).connect(name, tcp));
+        let stream = TokioIo::new(stream.await?);
+        let (sender, connection) = http1::Builder::new()
+            .read_buf_exact_size(Some(READ_BUFFER_BYTES))
+            .handshake(stream)
             .await
             .map_err(|error| self.failed(&error))?;
         // The caller sees a broken connection in its own call.
@@ -347,22 +353,22 @@ impl Peer {
             path: path.to_owned(),
             why,
         };
+        let request = format!("GET {path} HTTP/1.0\r\nhost: {}\r\n\r\n", self.name);
+        let open = move |tcp, config, name| async move {
+            LineStream::open(tcp, config, name, request.as_bytes()).await
+        };
         // Boxed, because the task would otherwise reserve the handshake's memory for its lifetime.
-        let mut stream = match Box::pin(self.connect()).await {
-            Ok(stream) => BufReader::with_capacity(WATCH_BUFFER, stream),
+        let mut stream = match Box::pin(self.connect(open)).await {
+            Ok(stream) => stream,
             Err(error) => return error,
         };
-        let request = format!("GET {path} HTTP/1.0\r\nhost: {}\r\n\r\n", self.name);
-        if let Err(error) = stream.write_all(request.as_bytes()).await {
-            return lost(error.to_string());
-        }
         match timeout(CALL_TIMEOUT, skip_headers(&mut stream)).await {
             Err(_) => return lost("timed out".into()),
             Ok(Err(error)) => return lost(error.to_string()),
             Ok(Ok(())) => {}
         }
         loop {
-            let line = match timeout(WATCH_IDLE_TIMEOUT, next_line(&mut stream)).await {
+            let line = match timeout(WATCH_IDLE_TIMEOUT, stream.next_line(MAX_REPORT_BYTES)).await {
                 Err(_) => {
                     return lost("the agent sent no status report within the idle timeout".into());
                 }
@@ -387,37 +393,18 @@ enum WatchError {
     #[error("the member's agent refused the status stream request: {0}")]
     Status(String),
     #[error(transparent)]
-    Io(std::io::Error),
-    #[error("a line in the agent's status stream is too long")]
-    LineTooLong,
-    #[error("the member's agent closed its status stream")]
-    Closed,
+    Stream(#[from] StreamError),
 }
 
 /// Consumes the status line and headers. Fails unless the status is 200.
-async fn skip_headers(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<(), WatchError> {
-    let status = String::from_utf8_lossy(&next_line(stream).await?).into_owned();
+async fn skip_headers(stream: &mut LineStream) -> Result<(), WatchError> {
+    let status = stream.next_line(MAX_REPORT_BYTES).await?;
+    let status = String::from_utf8_lossy(&status);
     if status.split(' ').nth(1) != Some("200") {
         return Err(WatchError::Status(status.trim().to_owned()));
     }
-    while next_line(stream).await? != b"\r\n" {}
+    while stream.next_line(MAX_REPORT_BYTES).await? != b"\r\n" {}
     Ok(())
-}
-
-/// Reads the next line, including its terminator.
-async fn next_line(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, WatchError> {
-    let mut line = vec![];
-    let mut limited = stream.take(MAX_REPORT_BYTES as u64);
-    let read = limited.read_until(b'\n', &mut line).await;
-    match read {
-        // A killed agent sends no TLS `close_notify`, so an unexpected EOF counts as a close.
-        Err(error) if error.kind() != std::io::ErrorKind::UnexpectedEof => {
-            Err(WatchError::Io(error))
-        }
-        _ if line.ends_with(b"\n") => Ok(line),
-        _ if limited.limit() == 0 => Err(WatchError::LineTooLong),
-        _ => Err(WatchError::Closed),
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 pub mod agents;
 pub mod connection;
+mod line_stream;
 
 pub(crate) mod calls;
 pub(crate) mod views;

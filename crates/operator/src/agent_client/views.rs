@@ -12,9 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use backlot_api::Reason;
 use backlot_core::model::snapshot::{Observed, Snapshot};
 use backlot_core::planning::plan::{Activity, stuck, working};
-use backlot_standard::manifest::DurabilityLevel;
 use backlot_standard::status::{EnginePhase, MemberStatus};
-use backlot_standard::view::{ClusterView, ComponentView};
+use backlot_standard::view::ClusterView;
 use sha2::{Digest, Sha256};
 
 /// The latest member configuration (cluster view) of one Database, and the members that rejected
@@ -23,8 +22,8 @@ use sha2::{Digest, Sha256};
 pub(crate) struct Views {
     digest: String,
     number: u64,
-    components: BTreeMap<String, ComponentView>,
-    durability: Option<DurabilityLevel>,
+    /// Digest of the view's components and durability.
+    settings: [u8; 32],
     /// Whether the engine settings have changed and some members may not have applied them yet.
     are_settings_new: bool,
     /// The error message of each member that rejected the last configuration sent to it.
@@ -64,10 +63,10 @@ impl Views {
             self.number = (view.operator_epoch << 32) | count;
             // After an operator restart, settings count as new until members report them as
             // applied.
-            self.are_settings_new |=
-                self.components != view.components || self.durability != view.durability;
-            self.components.clone_from(&view.components);
-            self.durability = view.durability;
+            let settings = serde_json::to_vec(&(&view.components, view.durability));
+            let settings: [u8; 32] = Sha256::digest(settings.unwrap_or_default()).into();
+            self.are_settings_new |= self.settings != settings;
+            self.settings = settings;
             self.digest.clone_from(&digest);
         }
         view.generation = self.number;

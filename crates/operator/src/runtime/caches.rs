@@ -96,7 +96,7 @@ pub struct Caches {
 /// Creates a cache for a kind that is numerous, and is read only for one Database at a time.
 fn new_encoded_cache<K>(grouping: Grouping, strip: fn(&mut K)) -> Arc<Cache<K>>
 where
-    K: Resource + Clone + PartialEq + Serialize + DeserializeOwned,
+    K: Resource + Clone + PartialEq + Serialize + DeserializeOwned + 'static,
 {
     Cache::new(Rules {
         storage: Storage::encoded(),
@@ -124,6 +124,7 @@ impl Default for Caches {
             // passwords.
             secrets: Cache::new(Rules {
                 retain_deleted: Some(Box::new(move |secret| is_cluster_secret(&known, secret))),
+                storage: Storage::encoded(),
                 ..Rules::new(ours).with_strip(strip_secret)
             }),
             services: new_encoded_cache(ours, strip_service),

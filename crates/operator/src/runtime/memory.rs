@@ -48,6 +48,11 @@ impl RecentlyCreated {
         recently_created.any(|(kind, name, _)| (*kind, name) == (object.kind, &object.name))
     }
 
+    /// Forgets all objects, and frees their memory.
+    pub(crate) fn clear(&mut self) {
+        self.0 = vec![];
+    }
+
     pub(crate) fn record(&mut self, object: &Object) {
         self.0
             .push((object.kind, object.name.clone(), Instant::now()));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use backlot_api::Database;
 use backlot_api::link::LocalDatabaseLink;
+use backlot_core::health::Conditions as _;
 use backlot_kubeio::cache::{Cache, Key};
 use backlot_kubeio::queue::{Priority, Queue};
 use backlot_standard::request::MemberState;
@@ -14,6 +15,10 @@ use crate::runtime::caches::Caches;
 /// Time after a change of a replication link's state during which member reports bypass rate
 /// limiting.
 const LINK_DECISION_WINDOW: SignedDuration = SignedDuration::from_secs(30);
+
+/// Time for which a serving Database stays urgent after a change has begun. Longer changes are
+/// limited by their members, not by the queue.
+const URGENT_CHANGE_WINDOW: SignedDuration = SignedDuration::from_secs(30);
 
 /// The work queues of all controllers.
 #[derive(Clone)]
@@ -80,6 +85,21 @@ impl Queues {
     }
 }
 
+/// Whether the operator has seen the Database before, but not its current spec.
+pub(crate) fn is_edited(database: &Database) -> bool {
+    let status = database.status.as_ref();
+    let observed = status.and_then(|status| status.observed_generation);
+    observed.is_some_and(|it| it >= 0) && observed != database.metadata.generation
+}
+
+/// Whether a change began within [`URGENT_CHANGE_WINDOW`] and is still in progress.
+fn has_new_change(database: &Database) -> bool {
+    database.find_condition("Progressing").is_some_and(|it| {
+        let age = Timestamp::now().duration_since(it.last_transition_time.0);
+        it.status == "True" && age < URGENT_CHANGE_WINDOW
+    })
+}
+
 /// Returns a Database's queue priority. Edited Databases come first, because a user is waiting.
 /// Serving Databases come next, then those being created, then those not yet started. In a large
 /// batch, the first ones thus finish early.
@@ -88,14 +108,11 @@ fn priority(database: Option<&Database>) -> Priority {
         return Priority::Normal;
     };
     let status = database.status.as_ref();
-    let observed_generation = status.and_then(|status| status.observed_generation);
     let groups = status.map_or(&[][..], |status| &status.groups);
     let is_bootstrapped = groups.iter().any(|group| group.bootstrapped);
     let mut members = groups.iter().flat_map(|group| &group.members);
     let serves = is_bootstrapped && members.all(|member| member.state == MemberState::Joined);
-    let is_edited = observed_generation.is_some_and(|it| it >= 0)
-        && observed_generation != database.metadata.generation;
-    if is_edited {
+    if is_edited(database) || serves && has_new_change(database) {
         Priority::Urgent
     } else if serves {
         Priority::Serving
@@ -143,5 +160,13 @@ mod tests {
         let serving = json!({"observedGeneration": 1, "groups": group(true, "Joined")});
         assert_eq!(priority(Some(&database(1, &serving))), Priority::Serving);
         assert_eq!(priority(Some(&database(2, &serving))), Priority::Urgent);
+        for (seconds, expected) in [(1, Priority::Urgent), (60, Priority::Serving)] {
+            let mut changing = serving.clone();
+            changing["conditions"] = json!([{
+                "type": "Progressing", "status": "True", "reason": "Applying", "message": "",
+                "lastTransitionTime": Timestamp::now() - SignedDuration::from_secs(seconds),
+            }]);
+            assert_eq!(priority(Some(&database(1, &changing))), expected);
+        }
     }
 }

@@ -248,9 +248,8 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
 /// Reads a node's zone from `label`.
 async fn zone_of(client: &Client, node: &str, label: &str) -> Observed<String> {
     let nodes: Api<Node> = Api::all(client.clone());
-    let named = ListParams::default().fields(&format!("metadata.name={node}"));
-    match nodes.list_metadata(&named).await {
-        Ok(found) => found.iter().next().map_or(Observed::Absent, |node| {
+    match nodes.get_metadata_opt(node).await {
+        Ok(found) => found.map_or(Observed::Absent, |node| {
             let zone = node.labels().get(label);
             Observed::Known(zone.cloned().unwrap_or_default())
         }),

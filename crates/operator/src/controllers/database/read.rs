@@ -15,6 +15,7 @@ use kube::ResourceExt;
 use crate::agent_client::agents::{Access, Agents};
 use crate::runtime::caches::Caches;
 use crate::runtime::context::Operator;
+use crate::runtime::queues::is_edited;
 
 /// Maximum number of images per Database that are queued for reinspection.
 const MAX_LOST_IMAGES: usize = 8;
@@ -129,7 +130,7 @@ impl<A: Agents> Operator<A> {
             sources: Some(self.caches.sources(&database)),
             ..self.caches.objects(key)
         };
-        if let Some(access) = access(&objects) {
+        if let Some(access) = access(&objects, is_edited(&database)) {
             self.agents.follow(key, &access);
         }
         let reports = objects
@@ -183,7 +184,7 @@ impl<A: Agents> Operator<A> {
 
 /// Returns the members' addresses and the TLS Secret. Ignores pods whose cluster UID differs from
 /// the Secret's.
-fn access(objects: &Objects) -> Option<Access> {
+fn access(objects: &Objects, is_urgent: bool) -> Option<Access> {
     let secret = objects.secret.clone()?;
     let cluster_uid = label(&secret, labels::CLUSTER_UID)?.to_owned();
     let members = objects
@@ -196,5 +197,6 @@ fn access(objects: &Objects) -> Option<Access> {
         cluster_uid,
         secret,
         members,
+        is_urgent,
     })
 }

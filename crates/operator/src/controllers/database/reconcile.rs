@@ -38,7 +38,7 @@ const MAX_STEPS: usize = 4;
 const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
 /// Requeue interval for a Database in its desired state, to detect drift that no watch reported.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
-/// Retry delay while caches sync or the members' initial reports are pending.
+/// Retry delay while caches sync.
 const SYNC_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a reconcile failed.
@@ -93,7 +93,8 @@ pub async fn reconcile<A: Agents>(
     let stored = snapshot.database.clone();
     if expects_member_reports(&stored) && !operator.agents.has_initial_reports(key) {
         // A missing report does not indicate a failure yet, so leave the Database unchanged.
-        return Ok(Some(SYNC_RETRY_DELAY));
+        // Each report triggers another reconcile.
+        return Ok(Some(UNSETTLED_INTERVAL));
     }
     operator.seen_epoch.raise(views::seen_epoch(&snapshot));
     agent_requests::add_finished(operator, key, &mut snapshot);
@@ -134,6 +135,7 @@ pub async fn reconcile<A: Agents>(
     report_outcome(operator, recorded.database(), &outcome).await?;
     written?;
     let delay = if is_settled {
+        operator.memory(key, |memory| memory.recently_created.clear());
         jittered_resync_interval(key)
     } else {
         UNSETTLED_INTERVAL
