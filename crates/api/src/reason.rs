@@ -43,7 +43,7 @@ pub enum Reason {
     Starting,
     /// The backup is in progress.
     Running,
-    /// The backup is waiting for a member, the store's concurrency limit, or an earlier backup.
+    /// The backup is waiting for a member, its pod or its volume snapshots.
     Waiting,
     /// `spec.paused` is set, so no changes are applied.
     Paused,
@@ -389,7 +389,7 @@ pub enum Reason {
     NoVersions,
 
     // Operations
-    /// The operation is waiting for an earlier one.
+    /// The operation or backup is waiting for an earlier one, or for a free slot of its store.
     Queued,
     /// The operation is finishing its current step before it is cancelled.
     Cancelling,

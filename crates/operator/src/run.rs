@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use backlot_api::{DatabaseClass, DatabaseImage, labels};
@@ -108,17 +109,19 @@ pub async fn run_with(
         server_address(&settings),
         operator.seen_epoch.clone(),
     )?);
-    let scopes = Arc::new(settings.scopes());
+    let scopes = settings.scopes();
+    let is_ready = Arc::new(AtomicBool::new(false));
     let observed = server::ServerState {
         metrics: Arc::clone(&metrics),
         caches: caches.clone(),
-        scopes: Arc::clone(&scopes),
+        is_ready: Arc::clone(&is_ready),
         leadership: Arc::clone(&leadership),
     };
     let listener = server::listen(settings.listen).await?;
     tokio::spawn(async move { axum::serve(listener, server::app(observed)).await });
     start_watches(&client, &scopes, &caches, &queues);
     watch_backups(&client, &settings, &caches, &queues);
+    watch_movers(&operator, &settings, &queues);
     watch_tls_routes(&client, &settings, &caches, &queues);
     while !caches.are_ready(&scopes) {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -128,12 +131,25 @@ pub async fn run_with(
     start_controllers(&operator, &queues, &leadership, &settings, &metrics);
     start_backup_controllers(&operator, &queues, &leadership, &metrics);
     start_quotas(&operator, &queues, &leadership, &metrics);
+    tokio::spawn(become_ready(Arc::clone(&operator), is_ready));
     tokio::spawn(update_gauges(operator, leadership.subscribe(), metrics));
 
     terminated.await;
     tracing::info!("the operator is shutting down; databases keep running");
     leadership.release().await;
     Ok(())
+}
+
+/// Reports readiness once all members have had their turn to be connected. A rolling update then
+/// always leaves a replica that can route clients after a failover.
+async fn become_ready(operator: Arc<Operator<NetworkAgents>>, is_ready: Arc<AtomicBool>) {
+    loop {
+        // The controllers request the first connections in this time.
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        if !operator.agents.has_waiting_members() {
+            return is_ready.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 fn start_controllers(
@@ -318,9 +334,9 @@ fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: 
     // A change to a store or to a namespace's labels can change a Database's default store.
     let (work_queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
     let offered = move |namespace: Option<&str>| {
-        let keys = databases.keys().into_iter();
-        let concerned = keys.filter(|key| namespace.is_none_or(|it| it == key.namespace));
-        concerned.for_each(|key| work_queues.backups.enqueue(&key));
+        for database in namespace.map_or_else(|| databases.all(), |it| databases.in_namespace(it)) {
+            work_queues.backups.enqueue(&Key::of(&*database));
+        }
         work_queues.stores.enqueue(&Key::global(""));
     };
     let (all, cache, touch) = (
@@ -344,18 +360,23 @@ fn watch_backups(client: &Client, settings: &Settings, caches: &Caches, queues: 
         cache,
         on_change,
     ));
+}
 
-    let (own, work_queues) = (settings.operator_namespace.clone(), queues.clone());
-    let movers = Config::default().labels(&format!("{}={}", labels::NAME, labels::MOVER));
+/// Watches the backup, restore, archiver and probe pods in the operator's namespace.
+fn watch_movers(operator: &Arc<Operator<NetworkAgents>>, settings: &Settings, queues: &Queues) {
+    let (shared, queues) = (Arc::clone(operator), queues.clone());
     let on_change = move |pod: Key| match mover_database(&pod) {
-        Some(database) => work_queues.backups.enqueue(&database),
-        None => work_queues.stores.enqueue(&Key::global("")),
+        Some(database) => {
+            queues.backups.enqueue(&database);
+            for waiting in shared.backup_waitlist.candidates() {
+                queues.backups.enqueue(&waiting);
+            }
+        }
+        None => queues.stores.enqueue(&Key::global("")),
     };
-    let (pods, cache) = (
-        Api::namespaced(client.clone(), &own),
-        Arc::clone(&caches.movers),
-    );
-    tokio::spawn(cache::run_watch(pods, own, movers, cache, on_change));
+    let movers = Config::default().labels(&format!("{}={}", labels::NAME, labels::MOVER));
+    let (own, cache) = (&settings.operator_namespace, &operator.caches.movers);
+    watch_kind(&operator.client, own, movers, cache, on_change);
 }
 
 /// Enqueues the classes of images that are in use but have no DatabaseImage, for example after the

@@ -15,8 +15,8 @@ use serde_json::json;
 
 use super::mover::{self, JobState, Work};
 use super::{
-    BackupAction, Facts, REQUEUE_BUSY, Step, Subject, backup_result, creation_time, is_healthy,
-    is_leader, is_unfinished, seconds_between, set_condition, transfer, verification,
+    BackupAction, Facts, REQUEUE_BUSY, REQUEUE_IDLE, Step, Subject, backup_result, creation_time,
+    is_healthy, is_leader, is_unfinished, seconds_between, set_condition, transfer, verification,
 };
 use crate::lifecycle::stopping;
 use crate::model::conditions::Conditions as _;
@@ -74,7 +74,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     for later in open.filter(|it| it.conditions().is_empty() && it.name_any() != backup.name_any())
     {
         let state = State::Open(
-            Reason::Waiting,
+            Reason::Queued,
             format!("waiting for DatabaseBackup {} to finish", backup.name_any()),
         );
         record(facts, later, DatabaseBackupStatus::default(), &state, step);
@@ -226,13 +226,14 @@ fn start_mover(
         return wait_or_time_out(facts, backup, why);
     }
     if run.is_none() && is_busy(facts, store) {
-        // The start timeout does not apply while the backup waits for a slot.
+        step.requeue_after = Some(REQUEUE_IDLE);
+        step.waits_for_slot = Some((store.name_any(), creation_time(backup)));
         let why = format!(
             "waiting for a slot: BackupStore {} allows {} concurrent backups, and that limit is reached",
             store.name_any(),
             store.spec.max_concurrent_backups
         );
-        return Ok(State::Open(Reason::Waiting, why));
+        return Ok(State::Open(Reason::Queued, why));
     }
     let starting = State::Open(Reason::Starting, "the backup pod is starting".to_owned());
     // The store is recorded in the status before any data is written to it.
@@ -263,12 +264,18 @@ fn start_mover(
 }
 
 /// Returns the state of a backup that cannot start yet. Fails once the start timeout has expired.
+/// Time in the queue does not count.
 fn wait_or_time_out(
     facts: &Facts<'_>,
     backup: &DatabaseBackup,
     why: String,
 ) -> Result<State, Refusal> {
-    if seconds_between(creation_time(backup), facts.now) > START_TIMEOUT_SECONDS {
+    let since = match backup.find_condition("Complete") {
+        Some(condition) if condition.reason == Reason::Queued => facts.now,
+        Some(condition) => condition.last_transition_time.0,
+        None => creation_time(backup),
+    };
+    if seconds_between(since, facts.now) > START_TIMEOUT_SECONDS {
         return Err(refuse(
             Reason::BackupFailed,
             format!("the backup did not start within an hour: {why}"),
@@ -410,6 +417,12 @@ pub(super) fn record(
 ) {
     if !matches!(state, State::Open(Reason::Running, _)) {
         status.progress = None;
+    }
+    if !matches!(state, State::Open(Reason::Queued, _)) {
+        // The new condition's transition time starts the start timeout.
+        status
+            .conditions
+            .retain(|it| it.type_ != "Complete" || it.reason != Reason::Queued);
     }
     let mut set = |condition| {
         set_condition(

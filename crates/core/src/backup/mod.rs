@@ -86,8 +86,8 @@ const MAX_ACTIONS: usize = 10;
 /// Delay until the next reconcile while backup or restore work is in progress, which may produce no
 /// watch event.
 const REQUEUE_BUSY: Duration = Duration::from_secs(2);
-/// Requeue interval while waiting for the next scheduled time.
-const REQUEUE_IDLE: Duration = Duration::from_secs(15);
+/// Maximum delay until the next reconcile otherwise. It is the precision of retries and checks.
+const REQUEUE_IDLE: Duration = Duration::from_mins(2);
 
 /// The inputs for reconciling the backups of one Database.
 #[derive(Clone, Copy, Debug)]
@@ -158,6 +158,9 @@ pub struct Step {
     pub actions: Vec<BackupAction>,
     /// When to reconcile again if no event arrives.
     pub requeue_after: Option<Duration>,
+    /// The BackupStore for which a backup is queued, and the backup's creation time. The controller
+    /// must reconcile the oldest ones when a slot of that store may have become free.
+    pub waits_for_slot: Option<(String, Timestamp)>,
     /// Whether the controller must watch VolumeSnapshots. The watch starts on demand, because many
     /// Kubernetes clusters do not have that kind.
     pub needs_volume_snapshots: bool,
@@ -275,7 +278,8 @@ fn plan_database(
     if is_restoring {
         step.requeue_after = Some(REQUEUE_BUSY);
     } else if subject.settings.is_some() {
-        step.requeue_after.get_or_insert(REQUEUE_IDLE);
+        let delay = schedule::until_next(subject, facts.now).min(REQUEUE_IDLE);
+        step.requeue_after = Some(step.requeue_after.map_or(delay, |it| it.min(delay)));
     }
 }
 

@@ -3,6 +3,8 @@
 //! The existing DatabaseBackups are the only state. Missed runs cause a single catch-up backup, and
 //! a Database without a scheduled backup gets one immediately.
 
+use std::time::Duration;
+
 use backlot_api::Reason;
 use backlot_api::{DatabaseBackup, DatabaseBackupSpec, Shared, labels};
 use backlot_standard::changes::release_line;
@@ -44,6 +46,20 @@ pub(super) fn next(
             "spec.backup: schedule `{schedule}`: {why}. For example, daily at 02:00 is \"0 2 * * *\""
         );
         refuse(Reason::InvalidSchedule, message)
+    })
+}
+
+/// Returns the time until the next scheduled backup or volume snapshot.
+pub(super) fn until_next(subject: Subject<'_>, now: Timestamp) -> Duration {
+    let schedules = subject.settings.into_iter().flat_map(|settings| {
+        let snapshots = settings.policy.volume_snapshots.iter();
+        snapshots
+            .map(|it| &it.schedule)
+            .chain([&settings.policy.schedule])
+    });
+    let next = schedules.filter_map(|it| next(subject, it, now).ok()).min();
+    next.map_or(Duration::MAX, |next| {
+        next.duration_since(now).unsigned_abs()
     })
 }
 

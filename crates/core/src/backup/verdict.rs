@@ -13,6 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 
+use super::archiver::Shards;
 use super::log_status::{archive_problem, lacks_base, log, log_start, time};
 use super::verification::{self, VERIFIED};
 use super::{
@@ -20,7 +21,6 @@ use super::{
     preflight, presence, schedule, seconds_between, volume_snapshots,
 };
 use crate::lifecycle::stopping::final_archive;
-use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
@@ -210,7 +210,8 @@ fn check_backups(
         ));
     }
     let open = later.find_map(|it| {
-        find(conditions_of(it), "Complete").filter(|it| it.reason == Reason::Waiting)
+        find(conditions_of(it), "Complete")
+            .filter(|it| it.reason == Reason::Waiting || it.reason == Reason::Queued)
     });
     let why = open
         .map(|open| format!(": {}", open.message))
@@ -269,11 +270,11 @@ fn check_archive(
         let message = format!("{}. A new backup is taken automatically", problem.message);
         return Err(refuse(Reason::ArchiveDamaged, message));
     }
-    let pod = names::archiver(facts.store_access.namespace, &settings.store_name);
-    let hint = format!(
-        "kubectl logs -n {} {pod}",
-        subject.snapshot.operator.namespace
-    );
+    let hint = || {
+        let pod = Shards::of(facts.movers).archiver_of(subject.database(), &settings.store_name);
+        let namespace = &subject.snapshot.operator.namespace;
+        format!("kubectl logs -n {namespace} {pod}")
+    };
     let own = subject.own_backups(facts);
     let has_base = own
         .iter()
@@ -289,13 +290,17 @@ fn check_archive(
         Some(LogState::Behind(until)) => {
             let until = Timestamp::from_second(until).unwrap_or_default();
             let message = format!(
-                "the transaction log since {until} is not archived, and will be discarded if the members' volumes fill up. See {hint}"
+                "the transaction log since {until} is not archived, and will be discarded if the members' volumes fill up. See {}",
+                hint()
             );
             Err(refuse(Reason::LogArchiveLagging, message))
         }
         Some(LogState::New) | None => Err(refuse(
             Reason::LogArchiveLagging,
-            format!("members have not reported that their transaction log is archived. See {hint}"),
+            format!(
+                "members have not reported that their transaction log is archived. See {}",
+                hint()
+            ),
         )),
     }
 }

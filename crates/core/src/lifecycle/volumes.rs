@@ -323,8 +323,8 @@ pub(crate) fn keep(
 }
 
 /// Whether any volume may hold data. New volumes stay empty until the bootstrap record is written.
-/// One patch then sets both the reclaim policy and the copy of the cluster Secret, before the
-/// bootstrap is requested.
+/// One patch then sets both the reclaim policy and the copy of the cluster Secret. It is sent before
+/// the bootstrap request, and is retried if it fails.
 fn may_hold_data(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> bool {
     let is_suspect = |member: &MemberRecord| {
         let status = snapshot.agents.get(&member.name).and_then(Observed::known);

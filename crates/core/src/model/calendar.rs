@@ -1,8 +1,8 @@
 //! Parses cron schedules and durations. The time zone database is compiled in.
 
 use croner::Cron;
-use jiff::tz::TimeZoneDatabase;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use jiff1::tz::TimeZoneDatabase;
 
 /// Why a cron schedule has no next occurrence.
 #[derive(Debug, thiserror::Error)]
@@ -15,6 +15,8 @@ pub(crate) enum ScheduleError {
     Syntax(croner::errors::CronError),
     #[error("the schedule never matches a date")]
     NeverMatches,
+    #[error(transparent)]
+    OutOfRange(jiff::Error),
 }
 
 /// Error for a string that is not a valid duration or is outside the permitted range.
@@ -43,11 +45,11 @@ pub(crate) fn next(
         return Err(ScheduleError::FieldCount);
     }
     let cron = schedule.parse::<Cron>().map_err(ScheduleError::Syntax)?;
-    let then = Timestamp::from_second(then.as_second()).unwrap_or(then);
+    let then = jiff1::Timestamp::from_second(then.as_second()).unwrap_or_default();
     let next = cron
-        .find_next_occurrence(&then.to_zoned(zone), false)
+        .find_next_occurrence(&then.to_zoned_datetime(zone), false)
         .map_err(|_| ScheduleError::NeverMatches)?;
-    Ok(next.timestamp())
+    Timestamp::from_second(next.timestamp().as_second()).map_err(ScheduleError::OutOfRange)
 }
 
 /// Parses a duration such as `90s`, `4h` or `30d`. Fails if the duration is invalid or outside

@@ -137,10 +137,21 @@ pub fn parse_mover(pod: &str) -> Option<(&str, &str)> {
     pod.strip_prefix("mover.")?.split_once('.')
 }
 
-/// Returns the name of the pod that archives the logs of a namespace's Databases to a store, in the
-/// operator's namespace.
-pub fn archiver(namespace: &str, store: &str) -> String {
-    format!("archiver.{namespace}.{store}")
+/// Returns the name of a pod that archives the logs of a namespace's Databases to a store, in the
+/// operator's namespace. `shard` counts from 0 to `shards - 1`.
+pub fn archiver(namespace: &str, store: &str, shard: u32, shards: u32) -> String {
+    if shards == 1 {
+        format!("archiver.{namespace}.{store}")
+    } else {
+        format!("archiver-{shard}-of-{shards}.{namespace}.{store}")
+    }
+}
+
+/// Parses the name of an archiver into its namespace and store, and their number of archivers.
+pub fn parse_archiver(pod: &str) -> Option<((&str, &str), u32)> {
+    let (shard, owner) = pod.strip_prefix("archiver")?.split_once('.')?;
+    let shards = shard.split_once("-of-").map_or(Ok(1), |it| it.1.parse());
+    Some((owner.split_once('.')?, shards.ok().filter(|it| *it > 0)?))
 }
 
 /// Returns the name of the pod that checks access to a store, in the operator's namespace.

@@ -203,7 +203,7 @@ pub(crate) fn unschedulable(pod: &Pod) -> Option<String> {
 }
 
 /// Whether the pod's `Ready` condition is `True`.
-pub(crate) fn is_ready(pod: &Pod) -> bool {
+pub fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()

@@ -169,7 +169,12 @@ fn log_archive_protects_only_with_a_later_backup_and_no_lag() {
         [fixture.world.database.clone().into()],
         fixture.snapshot().operator,
     );
-    let desired = archiver::desired_archivers(&databases, fixture.offers(), &operator);
+    let desired = archiver::desired_archivers(
+        &databases,
+        fixture.offers(),
+        &archiver::Shards::default(),
+        &operator,
+    );
     let mut pod: Pod = read(backup::mover_pod(&desired[0], 1, &operator));
     pod.status = read(json!({"phase": "Running"}));
     assert_eq!(archiver::plan_actions(desired, &[pod.clone().into()]), []);

@@ -119,6 +119,10 @@ impl Fixture {
     }
 
     pub fn acts(&self) -> Vec<BackupAction> {
+        self.step().actions
+    }
+
+    pub fn step(&self) -> backup::Step {
         let snapshot = self.snapshot();
         let facts = Facts {
             now: self.now,
@@ -137,7 +141,7 @@ impl Fixture {
                 .filter(|it| staging::target(it).is_none()),
             mover_start_error: None,
         };
-        backup::step(&facts).actions
+        backup::step(&facts)
     }
 
     /// Reconciles until no writes remain. Each reconcile applies only its first write, as if the

@@ -240,8 +240,12 @@ fn mirror_archives_no_log_and_is_backed_up_again_after_seeding() {
         Fixture::new(json!({"members": 3, "backup": {"storeName": "vault", "logArchive": true}}));
     let archives = |fixture: &Fixture| {
         let databases = [fixture.world.database.clone().into()];
-        let movers =
-            archiver::desired_archivers(&databases, fixture.offers(), &fixture.snapshot().operator);
+        let movers = archiver::desired_archivers(
+            &databases,
+            fixture.offers(),
+            &archiver::Shards::default(),
+            &fixture.snapshot().operator,
+        );
         (
             fixture.world.held_view("orders-0").unwrap().log_archive,
             movers.len(),

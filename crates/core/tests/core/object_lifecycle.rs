@@ -320,6 +320,15 @@ fn reclaim_policy_follows_the_deletion_policy() {
 }
 
 #[test]
+fn volumes_are_retained_before_the_bootstrap_request() {
+    for shape in SHAPES {
+        let mut world = World::new(shape, json!({"members": 3}));
+        world.until("an operation", |world| !world.delivered.is_empty());
+        assert_eq!(reclaim_policies(&world), ["Retain"].into(), "{shape:?}");
+    }
+}
+
+#[test]
 fn deletion_with_retain_keeps_volumes_and_secret() {
     for shape in SHAPES {
         let mut world = World::ready(shape, json!({"members": 3, "deletionPolicy": "Delete"}));

@@ -2,8 +2,9 @@
 
 use backlot_api::Reason;
 use backlot_api::job::Task;
-use backlot_api::labels;
-use backlot_core::backup::{BackupAction, archiver, probes};
+use backlot_api::{Shared, labels};
+use backlot_core::backup::mover::{Mover, Work};
+use backlot_core::backup::{BackupAction, archiver, mover_pod, probes};
 use backlot_core::database::{reconcile, status};
 use backlot_core::lifecycle::validate;
 use backlot_core::planning::plan::{Plan, Write};
@@ -207,6 +208,84 @@ fn backup_slots_are_shared_among_namespaces() {
 }
 
 #[test]
+fn time_in_the_queue_does_not_count_towards_the_start_timeout() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
+    let labels = json!({labels::STORE: "vault", labels::JOB: "backup-1"});
+    let running = read::<Pod>(json!({"metadata": {"name": "mover.default.db", "labels": labels}}));
+    fixture.other_movers = vec![running.into(); 2];
+    fixture.settle();
+    let reason = |fixture: &Fixture| {
+        let status = fixture.backups[0].status.clone().unwrap();
+        let mut conditions = status.conditions.into_iter();
+        conditions.find(|it| it.type_ == "Complete").unwrap().reason
+    };
+    fixture.pass(120);
+    assert_eq!(reason(&fixture), Reason::Queued);
+    assert_eq!(fixture.step().waits_for_slot.unwrap().0, "vault");
+    fixture.world.unreachable.insert("orders-0".into());
+    for (minutes, expected) in [
+        (1, Reason::Waiting),
+        (59, Reason::Waiting),
+        (2, Reason::BackupFailed),
+    ] {
+        fixture.pass(minutes);
+        assert_eq!(reason(&fixture), expected);
+    }
+}
+
+#[test]
+fn an_idle_database_is_reconciled_rarely_but_at_its_scheduled_time() {
+    let mut fixture = protected();
+    let delay = |fixture: &Fixture| fixture.step().requeue_after.unwrap().as_secs();
+    assert_eq!(delay(&fixture), 120);
+    let soon = fixture.now + SignedDuration::from_mins(1);
+    let schedule = soon.strftime("%-M %-H * * *").to_string();
+    fixture
+        .world
+        .edit(json!({"backup": {"schedule": schedule}}));
+    fixture.world.settle();
+    fixture.settle();
+    assert!((3..=60).contains(&delay(&fixture)), "{}", delay(&fixture));
+}
+
+#[test]
+fn many_databases_are_spread_over_archivers_that_never_overlap() {
+    let fixture = protected();
+    let operator = fixture.snapshot().operator;
+    let plan = |count: usize, is_stopping: bool, pods: &[Shared<Pod>]| {
+        let copy = |number| {
+            let mut database = fixture.world.database.clone();
+            database.metadata.name = Some(format!("orders-{number}"));
+            database.spec.stopped = is_stopping && number == 0;
+            database.into()
+        };
+        let databases: Vec<_> = (0..count).map(copy).collect();
+        let existing = archiver::Shards::of(pods);
+        archiver::desired_archivers(&databases, fixture.offers(), &existing, &operator)
+    };
+    let start = |movers: &[Mover]| -> Vec<Shared<Pod>> {
+        let pods = movers.iter().map(|it| mover_pod(it, 1, &operator));
+        pods.map(|it| read::<Pod>(it).into()).collect()
+    };
+    let (few, many) = (plan(50, false, &[]), plan(1000, false, &[]));
+    let size = |it: &Mover| match &it.work {
+        Work::Task(task) => task.clusters().len(),
+        Work::Mask(..) => 0,
+    };
+    assert_eq!((few.len(), many.iter().map(size).sum()), (1, 1000_usize));
+    assert!(many.iter().all(|it| size(it) <= 100));
+
+    let one = start(&few);
+    let actions = archiver::plan_actions(plan(51, false, &one), &one);
+    assert!(matches!(actions[..], [BackupAction::StopMover(_)]));
+    assert_eq!(archiver::plan_actions(plan(51, false, &[]), &[]).len(), 2);
+    assert_eq!(plan(51, true, &one)[0].name, few[0].name);
+    // Deleting Databases never renames the archivers of the others.
+    let kept = plan(1, false, &start(&many));
+    assert!(many.iter().any(|it| it.name == kept[0].name));
+}
+
+#[test]
 fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
     let mut fixture = protected();
     let now = fixture.now;
@@ -288,8 +367,12 @@ fn an_archiver_is_not_replaced_while_members_shut_down() {
         let end = fixture.now + SignedDuration::from_secs(grace);
         fixture.world.objects.pods[0].metadata.deletion_timestamp = Some(end.into());
         let databases = [fixture.world.database.clone().into()];
-        let mut desired =
-            archiver::desired_archivers(&databases, fixture.offers(), &fixture.snapshot().operator);
+        let mut desired = archiver::desired_archivers(
+            &databases,
+            fixture.offers(),
+            &archiver::Shards::default(),
+            &fixture.snapshot().operator,
+        );
         let metadata = json!({"name": desired[0].name, "labels": {labels::JOB: "archive-earlier"}});
         let pods =
             [read::<Pod>(json!({"metadata": metadata, "status": {"phase": "Running"}})).into()];
@@ -314,8 +397,12 @@ fn an_archiver_is_not_replaced_during_a_cascading_deletion() {
         fixture.world.database.metadata.deletion_timestamp = Some(fixture.now.into());
         fixture.world.database.metadata.finalizers = Some(vec![finalizer.to_owned()]);
         let databases = [fixture.world.database.clone().into()];
-        let mut desired =
-            archiver::desired_archivers(&databases, fixture.offers(), &fixture.snapshot().operator);
+        let mut desired = archiver::desired_archivers(
+            &databases,
+            fixture.offers(),
+            &archiver::Shards::default(),
+            &fixture.snapshot().operator,
+        );
         let metadata = json!({"name": desired[0].name, "labels": {labels::JOB: "archive-earlier"}});
         let pods = [read(
             json!({"metadata": metadata, "status": {"phase": "Running"}}),

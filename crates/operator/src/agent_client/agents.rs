@@ -43,7 +43,7 @@ const INITIAL_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(1);
 /// Added to [`INITIAL_REPORT_TIMEOUT`] per watched Database, in case the operator has too little
 /// CPU time to keep up with [`CONNECT_INTERVAL`].
-const EXTRA_TIME_PER_DATABASE: Duration = Duration::from_millis(5);
+const EXTRA_TIME_PER_DATABASE: Duration = Duration::from_millis(2);
 /// The only field of an agent operation's output that the operator needs: the engine's ID for the
 /// member. The bootstrap (`found`) and `join` commands return it.
 const RETAINED_OUTPUT_KEY: &str = "engineId";
@@ -176,6 +176,15 @@ impl NetworkAgents {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Key, Cluster>> {
         self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether some members are waiting for their first connection attempt.
+    pub fn has_waiting_members(&self) -> bool {
+        *self
+            .next_turn
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            > Instant::now()
     }
 
     /// Reserves time for the first connections to `members` members, and returns its start.

@@ -86,7 +86,7 @@ impl<A: Agents> LinkController<A> {
             }
         };
         let snapshot = operator
-            .snapshot(key, epoch)
+            .urgent_snapshot(key, epoch)
             .filter(|it| it.database.metadata.deletion_timestamp.is_none());
         let secret = snapshot.as_ref().and_then(|it| it.objects.secret.as_ref());
         let end = secret
@@ -113,6 +113,8 @@ impl<A: Agents> LinkController<A> {
             _ if local_link.resource_version().is_none() => {
                 api.create(&PostParams::default(), &local_link).await?;
             }
+            // The members would appear unreachable. Each report triggers another reconcile.
+            Step::UpdateStatus(_) if !operator.agents.has_initial_reports(key) => {}
             Step::UpdateStatus(status) => {
                 let updated = LocalDatabaseLink {
                     status: Some(*status),

@@ -147,7 +147,11 @@ impl<A: Agents> OperationController<A> {
             namespace: key.namespace.clone(),
             name: operation.spec.database_name.clone(),
         };
-        let mut snapshot = operator.snapshot(&database_key, epoch);
+        let mut snapshot = operator.urgent_snapshot(&database_key, epoch);
+        if !operator.agents.has_initial_reports(&database_key) {
+            // Healthy members would appear unreachable, and a refusal is final.
+            return Ok(Some(QUERY_POLL_INTERVAL));
+        }
         let desired = snapshot.as_ref().and_then(validate::routed);
         let trouble = self.update_member_error(key, |_| {});
         let others = operator.caches.operations.in_namespace(&key.namespace);

@@ -154,7 +154,10 @@ impl Default for Caches {
             backups: new_encoded_cache(ours, label_backup),
             volume_snapshots: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             snapshots_needed: Arc::default(),
-            stores: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
+            stores: Cache::new(Rules {
+                is_same: is_equal_ignoring_probe_time,
+                ..Rules::new(Grouping::Own).with_strip(keep_own_annotations)
+            }),
             namespaces: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
             movers: Cache::new(Rules::new(Grouping::Own).with_strip(strip_pod_spec)),
         }
@@ -443,6 +446,15 @@ pub(crate) fn is_equal_for_planning(before: &Database, after: &Database) -> bool
         before.summary.clone_from(&after.summary);
         before.ready_members = after.ready_members;
         before.desired_members = after.desired_members;
+    }
+    is_equal_ignoring_version(&before, after)
+}
+
+/// Whether a BackupStore has changed only by passing another probe, which concerns no Database.
+fn is_equal_ignoring_probe_time(before: &BackupStore, after: &BackupStore) -> bool {
+    let mut before = before.clone();
+    if let (Some(before), Some(after)) = (before.status.as_mut(), after.status.as_ref()) {
+        before.last_probe_time.clone_from(&after.last_probe_time);
     }
     is_equal_ignoring_version(&before, after)
 }

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::runtime::caches::Caches;
 use crate::runtime::memory::Memory;
 use crate::runtime::reservations::Reservations;
+use crate::runtime::waitlist::Waitlist;
 
 /// For each Database, its class name and the images in use that have no DatabaseImage.
 pub type LostImages = BTreeMap<Key, (String, BTreeSet<String>)>;
@@ -43,6 +44,7 @@ pub struct Operator<A> {
     /// recreated Database never reuses one.
     pub(crate) view_generations: AtomicU64,
     pub(crate) reservations: Reservations,
+    pub(crate) backup_waitlist: Waitlist,
     memories: Mutex<HashMap<Key, Memory>>,
 }
 
@@ -60,6 +62,7 @@ impl<A> Operator<A> {
             replace_after: Duration::from_mins(5),
             view_generations: AtomicU64::new(0),
             reservations: Reservations::default(),
+            backup_waitlist: Waitlist::default(),
             memories: Mutex::default(),
         }
     }

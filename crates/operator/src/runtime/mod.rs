@@ -10,4 +10,5 @@ pub(crate) mod memory;
 pub(crate) mod queues;
 pub(crate) mod reservations;
 pub(crate) mod status;
+pub(crate) mod waitlist;
 pub(crate) mod watch;

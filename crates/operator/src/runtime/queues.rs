@@ -68,6 +68,7 @@ impl Queues {
         self.databases.enqueue_rate_limited(key);
         self.routes.enqueue_rate_limited(key);
         self.accounts.enqueue_rate_limited(key);
+        self.backups.enqueue_rate_limited(key);
         let Some(local_link) = self.local_links.get(key) else {
             return;
         };

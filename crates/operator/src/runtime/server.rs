@@ -1,8 +1,8 @@
 //! The operator's HTTP endpoints: `/healthz`, `/readyz`, `/leader` and `/metrics`. They are not
 //! authenticated. Per-Database metrics include the namespace and name of the Database.
 
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -26,8 +26,8 @@ pub struct ServerState {
     pub metrics: Arc<Metrics>,
     /// The operator's Kubernetes watch caches.
     pub caches: Caches,
-    /// Namespaces that are watched, or one empty name for all.
-    pub scopes: Arc<BTreeSet<String>>,
+    /// Whether the replica has loaded its caches and has begun to watch all members.
+    pub is_ready: Arc<AtomicBool>,
     /// This replica's leader election state.
     pub leadership: Arc<Leadership>,
 }
@@ -43,12 +43,12 @@ pub fn app(state: ServerState) -> Router {
 }
 
 async fn ready(State(state): State<ServerState>) -> (StatusCode, &'static str) {
-    if state.caches.are_ready(&state.scopes) {
+    if state.is_ready.load(Ordering::Relaxed) {
         (StatusCode::OK, "ok")
     } else {
         (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the operator is not ready: its Kubernetes watch caches have not synced",
+            "the operator is not ready: it is loading its Kubernetes watch caches or connecting to members",
         )
     }
 }

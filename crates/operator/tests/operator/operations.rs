@@ -95,11 +95,15 @@ async fn a_rebuild_is_requested_once_despite_faults() {
             namespace: NAMESPACE.to_owned(),
             name: "rebuild".to_owned(),
         };
-        let epoch = world.epoch;
+        let (epoch, agents) = (world.epoch, world.agents.clone());
         let operator = Arc::new(world.new_operator());
         let controller = OperationController::new(Arc::clone(&operator));
-        for _ in 0..4 {
+        for round in 0..6 {
             let (caches, server) = (&operator.caches, &world.server);
+            // A new operator must not decide before the members have reported.
+            agents.withhold_reports(round < 2);
+            let stored: DatabaseOperation = server.get(NAMESPACE, "rebuild").unwrap();
+            assert!(round > 2 || stored.status.is_none(), "{:?}", stored.status);
             caches
                 .operations
                 .apply_event("", Event::Apply(server.get(NAMESPACE, "rebuild").unwrap()));

@@ -197,6 +197,9 @@ impl<A: Agents> Controller for BackupController<A> {
                 labels: &BTreeMap::new(),
             }),
         };
+        operator
+            .backup_waitlist
+            .set(key, step.waits_for_slot.clone());
         if step.needs_volume_snapshots {
             caches.snapshots_needed.notify_one();
         }
@@ -327,7 +330,7 @@ impl<A: Agents> Controller for StoreController<A> {
             };
             archiver::needs_archiver(database) && has_spool().is_some()
         });
-        let mut desired = vec![];
+        let (mut desired, shards) = (vec![], archiver::Shards::of(&pods));
         // The cache returns the Databases ordered by namespace.
         for own in databases.chunk_by(|a, b| a.metadata.namespace == b.metadata.namespace) {
             let namespace = own[0].namespace().unwrap_or_default();
@@ -335,7 +338,7 @@ impl<A: Agents> Controller for StoreController<A> {
                 return Ok(Some(POLL_INTERVAL));
             }
             let archivers = caches.with_offers(&namespace, |offers| {
-                archiver::desired_archivers(own, offers, &facts)
+                archiver::desired_archivers(own, offers, &shards, &facts)
             });
             desired.extend(archivers.into_iter().flatten());
         }

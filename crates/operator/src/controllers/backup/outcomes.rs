@@ -122,8 +122,10 @@ fn is_for_archiver_of(action: &BackupAction, database: &Database) -> bool {
         BackupAction::StartMover(mover) if mover.namespace == namespace => {
             matches!(&mover.work, Work::Task(Task::Archive(all)) if all.iter().any(|it| it.name == name))
         }
-        BackupAction::StopMover(pod) => archive_settings(database)
-            .is_some_and(|it| pod.name_any() == names::archiver(&namespace, &it.store_name)),
+        BackupAction::StopMover(pod) => archive_settings(database).is_some_and(|settings| {
+            let owner = (namespace.as_str(), settings.store_name.as_str());
+            names::parse_archiver(&pod.name_any()).is_some_and(|it| it.0 == owner)
+        }),
         _ => false,
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backlot_api::{Database, Shared, labels};
 use backlot_core::class::{self, RecordedImages};
-use backlot_core::model::names;
 use backlot_core::model::snapshot::{Answers, Counterpart, Objects, Snapshot, belongs_to, label};
+use backlot_core::model::{names, pods};
 use backlot_core::records::staging;
 use backlot_kubeio::cache::{Cache, FirstList, Key};
 use jiff::Timestamp;
@@ -120,6 +120,15 @@ impl<A: Agents> Operator<A> {
     /// Builds the snapshot of a Database, or returns `None` if it does not exist. Also updates the
     /// set of watched members.
     pub fn snapshot(&self, key: &Key, epoch: u64) -> Option<Snapshot> {
+        self.read(key, epoch, false)
+    }
+
+    /// Like [`Self::snapshot`], but a new process connects to the members ahead of other Databases.
+    pub fn urgent_snapshot(&self, key: &Key, epoch: u64) -> Option<Snapshot> {
+        self.read(key, epoch, true)
+    }
+
+    fn read(&self, key: &Key, epoch: u64, is_urgent: bool) -> Option<Snapshot> {
         let database = (*self.caches.databases.get(key)?).clone();
         // The counterpart is read first, so that a claim that is being transferred is seen at least
         // once.
@@ -130,7 +139,9 @@ impl<A: Agents> Operator<A> {
             sources: Some(self.caches.sources(&database)),
             ..self.caches.objects(key)
         };
-        if let Some(access) = access(&objects, is_edited(&database)) {
+        let has_unready_pod = !objects.pods.iter().all(|pod| pods::is_ready(pod));
+        let is_urgent = is_urgent || is_edited(&database) || has_unready_pod;
+        if let Some(access) = access(&objects, is_urgent) {
             self.agents.follow(key, &access);
         }
         let reports = objects
