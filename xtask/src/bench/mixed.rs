@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Number of databases. The types take turns.
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u16).range(1..))]
     databases: u16,
+    /// Number of databases with three members. The others have one. Two cores carry about 60 members.
+    #[arg(long, default_value_t = 15)]
+    replicated: u16,
     /// Seconds between two writes of an application. Each write starts a client process.
     #[arg(long, default_value_t = 5)]
     write_interval: u64,
@@ -54,9 +57,18 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let (profiles, start) = (arguments.install.types.profiles()?, Instant::now());
     let mut databases = vec![];
     for (number, profile) in (0..arguments.databases).zip(profiles.iter().cycle()) {
-        let mut database = idle::create(&fixture, &format!("{}-{number}", profile.class), profile)?;
+        let mut profile = profile.clone();
+        if number >= arguments.replicated {
+            profile.members = 1;
+        }
+        let mut database =
+            idle::create(&fixture, &format!("{}-{number}", profile.class), &profile)?;
         database.pause = Duration::from_secs(arguments.write_interval);
         databases.push(database);
+        // Engines need far more CPU time to start than to run.
+        if databases.len() % profiles.len() == 0 {
+            idle::wait_until_protected(kubectl)?;
+        }
     }
     idle::wait_until_protected(kubectl)?;
     println!("Ready and backed up after {} s", start.elapsed().as_secs());
