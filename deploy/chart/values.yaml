@@ -248,11 +248,11 @@ clusterDomain: cluster.local
 log: info,kube_client=warn,tower=warn
 
 # Compute resources of each operator replica. Every replica caches all Databases, and needs up to
-# about 0.3 MiB for each Database with three members.
+# about 0.1 MiB for each Database with three members.
 resources:
   # Resource requests.
   requests: {cpu: 50m, memory: 64Mi}
-  # Resource limits. The default is enough for about 1,500 Databases. Avoid a CPU limit, because
+  # Resource limits. The default is enough for about 4,000 Databases. Avoid a CPU limit, because
   # throttling delays Service updates after a failover.
   limits: {memory: 512Mi}
 

@@ -1,4 +1,4 @@
-//! `cargo xtask bench backup`: compares the mover with pgBackRest on a running PostgreSQL server.
+//! `cargo xtask bench backup`: compares the mover with pgBackRest on a running server.
 //!
 //! Both write to a local directory, so the agent, TLS and the network are excluded. The steps are
 //! in `dev/images/backup-bench/measure`.

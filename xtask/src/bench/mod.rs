@@ -47,7 +47,7 @@ enum Suite {
     Hub(hub::Arguments),
     /// Mirror lag and write downtime during a switchover, between two local clusters.
     Link(link::Arguments),
-    /// Duration and size of PostgreSQL backups and restores, compared with pgBackRest.
+    /// Duration and size of backups and restores, compared with pgBackRest.
     Backup(backup::Arguments),
     /// Copy time and write gap of a live import, compared with the engine's dump and restore.
     Migrate(migrate::Arguments),

@@ -222,7 +222,7 @@ fn time_in_the_queue_does_not_count_towards_the_start_timeout() {
     fixture.pass(120);
     assert_eq!(reason(&fixture), Reason::Queued);
     assert_eq!(fixture.step().waits_for_slot.unwrap().0, "vault");
-    fixture.world.unreachable.insert("orders-0".into());
+    fixture.world.unresponsive.insert("orders-0".into(), 1);
     for (minutes, expected) in [
         (1, Reason::Waiting),
         (59, Reason::Waiting),

@@ -191,7 +191,7 @@ fn a_label_set_while_stripping_applies_to_lists_and_watches() {
 
 fn encoded<K>(grouping: Grouping) -> Arc<Cache<K>>
 where
-    K: Resource + Clone + PartialEq + serde::Serialize + DeserializeOwned,
+    K: Resource + Clone + PartialEq + serde::Serialize + DeserializeOwned + 'static,
 {
     Cache::new(Rules {
         storage: Storage::encoded(),

@@ -107,7 +107,7 @@ mod tests {
             let (began, notifications) = (Instant::now(), Arc::clone(&notify));
             let response = request_key.to_uppercase();
             let call = async move {
-                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                sleep(Duration::from_secs(seconds)).await;
                 Ok(Value::from(response))
             };
             let on_response = move || {
@@ -127,12 +127,12 @@ mod tests {
                 None,
                 "a call is still in flight"
             );
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            sleep(Duration::from_secs(5)).await;
             assert_eq!(send("a", is_single_use, 5).await, Some("A".into()));
             assert_eq!(send("b", is_single_use, 0).await, Some("B".into()));
             let again = send("a", is_single_use, 5).await;
             assert_eq!(again.is_none(), is_single_use);
-            tokio::time::sleep(LATE_RESPONSE_TTL).await;
+            sleep(LATE_RESPONSE_TTL).await;
         }
         assert_eq!(notify.load(Ordering::Relaxed), 3);
     }

@@ -68,7 +68,13 @@ mod tests {
             let created = Timestamp::from_second(second).unwrap();
             waitlist.set(&key(namespace, name), Some((store.into(), created)));
         }
-        let names = || Vec::from_iter(waitlist.candidates().into_iter().map(|it| it.name));
+        let names = || -> Vec<_> {
+            waitlist
+                .candidates()
+                .into_iter()
+                .map(|it| it.name)
+                .collect()
+        };
         assert_eq!(names(), ["old", "only", "other"]);
         waitlist.set(&key("a", "old"), None);
         assert_eq!(names(), ["only", "new", "other"]);

@@ -72,7 +72,10 @@ async fn a_three_member_database_needs_few_objects_and_writes() {
             others <= 10,
             "{others} others: {created:?} and {by_kubernetes} by Kubernetes"
         );
-        assert_eq!(policies, 9, "per volume: policy, first and final escrow");
+        assert_eq!(
+            policies, 6,
+            "per volume: policy with the first escrow, final escrow"
+        );
         // The bootstrap record on the Secret is written for the bootstrap member and for each
         // member that joins. A recreated Database uses it to find the members that hold data.
         let records = created["pods"];

@@ -103,7 +103,8 @@ async fn a_rebuild_is_requested_once_despite_faults() {
             // A new operator must not decide before the members have reported.
             agents.withhold_reports(round < 2);
             let stored: DatabaseOperation = server.get(NAMESPACE, "rebuild").unwrap();
-            assert!(round > 2 || stored.status.is_none(), "{:?}", stored.status);
+            let conditions = stored.status.map_or(0, |it| it.conditions.len());
+            assert!(round > 2 || conditions == 0, "{fault:?}");
             caches
                 .operations
                 .apply_event("", Event::Apply(server.get(NAMESPACE, "rebuild").unwrap()));
