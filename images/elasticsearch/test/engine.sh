@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2154
 # Elasticsearch-specific tests, called by `extra`.
 
-test_engine_features() { :; }
+test_engine_features() { standalone stream-retention; }
 
 test_engine_accounts() {
   shop << 'LINES'

@@ -2,6 +2,8 @@
 # OpenSearch-specific tests, called by `extra`.
 
 test_engine_features() {
+  ./size-balance "$@"
+
   # Analysis, scripts, pipelines and changes by query.
   app PUT /_ingest/pipeline/p '{"processors": [{"grok":
     {"field": "t", "patterns": ["%{INT:n:int}"]}}]}'

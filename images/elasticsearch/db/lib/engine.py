@@ -31,8 +31,11 @@ INTERNAL_INDICES = (
 UNFLAGGED_SYSTEM_INDICES = ()
 SNAPSHOT_OPTIONS = {"feature_states": ["synonyms"]}  # other features contain credentials or state
 REPOSITORY_SETTINGS = {}
-# A data stream's lifecycle measures the age of an index from this date, which is in the year 9999.
-RETENTION_PAUSE = {"index.lifecycle.origination_date": "253402214400000"}
+HAS_STREAM_LIFECYCLE = True
+BALANCES_BY_SIZE = True
+# Prefixes of the settings that only the master evaluates, or that must be the same on all nodes.
+CLUSTER_WIDE_SETTINGS = ("cluster.", "action.", "snapshot.", "health.", "slm.", "data_streams.")
+CLUSTER_WIDE_SETTINGS += ("indices.lifecycle.", "stack.templates.")
 REFRESH_SEEDS = True  # all masters that a node knew at startup may have been replaced
 CAN_IMPORT_DATA_STREAMS = False
 TIER_PREFERENCE = "index.routing.allocation.include._tier_preference"

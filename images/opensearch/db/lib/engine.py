@@ -36,7 +36,10 @@ INTERNAL_INDICES = (
 UNFLAGGED_SYSTEM_INDICES = (".ql-datasources",)
 SNAPSHOT_OPTIONS = {}
 REPOSITORY_SETTINGS = {"shard_path_type": "FIXED"}  # blobs are in indices/ID/SHARD
-RETENTION_PAUSE = {}  # data streams have no lifecycle of their own
+HAS_STREAM_LIFECYCLE = False
+BALANCES_BY_SIZE = False
+# Prefixes of the settings that only the manager evaluates, or that must be the same on all nodes.
+CLUSTER_WIDE_SETTINGS = ("cluster.", "action.", "snapshot.", "plugins.index_state_management.")
 REFRESH_SEEDS = False
 CAN_IMPORT_DATA_STREAMS = True
 TEMPERATURES = {"data": "hot", "warm": "warm", "cold": "cold"}  # node.attr.temp by component

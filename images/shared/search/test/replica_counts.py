@@ -39,12 +39,13 @@ assert final_settings(index, Counter(data=3)) == {}
 
 assert as_strings({"list": ["hot", "warm"], WAIT: None}) == {"list": "hot,warm"}
 
-# A data stream's retention is paused until the end of the restore.
+# A data stream's retention is paused during the restore, and afterwards if it has a lifecycle.
 ORIGIN = "index.lifecycle.origination_date"
 for own in ({}, {ORIGIN: "5"}) if engine.NAME == "elasticsearch" else ():
     index = {"settings": limited | own, "defaultReplicas": False, "inDataStream": True}
     assert int(initial_settings(index, Counter(data=3), False)[ORIGIN]) > time.time() * 2000
     assert final_settings(index, Counter(data=3)) == {ORIGIN: own.get(ORIGIN)}
+    assert final_settings(index, Counter(data=3), stays_paused=True) == {}
 
 
 class Server(State):

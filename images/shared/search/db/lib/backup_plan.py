@@ -7,6 +7,7 @@ import engine
 from analyzers import FILE_SETTING
 from cluster_state import AUTO_EXPAND, REPLICAS, WAIT, is_managed
 from restore_settings import REPLACED, SHARDS
+from retention import ORIGIN
 from snapshots import call
 
 
@@ -87,7 +88,7 @@ def incompleteness(snapshot, plan):
 def describe(state, name, is_closed, is_in_stream):
     """Returns what a restore needs to adapt an index to another cluster."""
     index, defaults = state.indices[name], state.template.get("settings", {})
-    needed = ("index.uuid", SHARDS, REPLICAS, WAIT, AUTO_EXPAND, *engine.RETENTION_PAUSE)
+    needed = ("index.uuid", SHARDS, REPLICAS, WAIT, AUTO_EXPAND, ORIGIN)
     pattern = f"{REPLACED}|{FILE_SETTING}"
     return {
         "settings": {k: it for k, it in index.items() if k in needed or re.fullmatch(pattern, k)},

@@ -78,12 +78,15 @@ class State:
         self.indices = {name: as_strings(it["settings"]) for name, it in indices.items()}
         tables = state.get("routing_table", {}).get("indices", {}).values()
         self.shards = [one for it in tables for copies in it["shards"].values() for one in copies]
-        self.settings = self.call("/_cluster/settings?flat_settings=true")["persistent"]
+        self.read_settings()
         registered = [key for key in self.settings if key.startswith(MEMBER)]
         self.members = {key[len(MEMBER) :]: self.settings[key] for key in registered}
 
     def call(self, *request):
         return call(*request, **self.reach, trusted=tls.trusted())
+
+    def read_settings(self):
+        self.settings = self.call("/_cluster/settings?flat_settings=true")["persistent"]
 
     def set(self, wanted):
         """Updates the cluster settings that differ, and returns whether any did."""

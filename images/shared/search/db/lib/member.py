@@ -4,11 +4,13 @@ from binascii import b2a_base64
 from io import BufferedReader
 
 import engine
+import retention
 import sdk
 from polling import Loopback, loopback_context, parse_json
 from sdk import done, env, members, settings, warn
 
 CONFIG, STAGE_FILE = "/run/db/config", "/run/db/tls-stage"
+LIVE_FILE = "/run/db/live-settings"  # keys that were applied without the configuration file
 TLS_PORT, PLAINTEXT_PORT = 9200, 9280
 LEADER_NODE = f"{engine.LEADER}_node"
 CHOSEN = "cluster.metadata.replicas."  # by index UUID: replica counts that users chose
@@ -175,10 +177,39 @@ def minimum_memory():
     return max(engine.MINIMUM_MEMORY, engine.RESERVED_MEMORY + (heap_and_buffers_mib << 20))
 
 
-def report(*args, **fields):
+def read_cluster_settings():
+    return call("/_cluster/settings?flat_settings=true", seconds=1)["persistent"]
+
+
+def check_retention():
+    try:
+        for text in retention.warnings(lambda it: call(it, seconds=1), read_cluster_settings()):
+            warn(text)
+    except (OSError, Refused):
+        pass  # The next poll checks again.
+
+
+def withdrawn_settings():
+    """Returns the settings that this member applied as cluster settings, but now needs in its
+    configuration file, because another component has since got a different value."""
+    try:
+        with open(LIVE_FILE, encoding="utf-8") as file:
+            keys = set(file.read().split())
+        if keys:
+            keys &= settings(typed=False).keys()
+            keys -= read_cluster_settings().keys()
+        return sorted(keys)
+    except (OSError, Refused):
+        return []
+
+
+def report(cluster, *args, **fields):
     """Exits `health`. The operator refuses to lower the memory limit below the reported minimum."""
-    outdated = engine.pending_restart(f"{CONFIG}/{engine.NAME}.yml") or None
-    sdk.report(*args, **fields, minimumMemoryBytes=minimum_memory(), pendingRestart=outdated)
+    outdated = engine.pending_restart(f"{CONFIG}/{engine.NAME}.yml")
+    if cluster not in ("unknown", "noQuorum"):
+        outdated += withdrawn_settings()
+    fields |= {"minimumMemoryBytes": minimum_memory(), "pendingRestart": outdated or None}
+    sdk.report(cluster, *args, **fields)
 
 
 def has_offline_data():
@@ -220,6 +251,7 @@ def health():
         )
     if state["nodes"][state[LEADER_NODE]]["name"] == env["DB_SELF_ID"]:
         check_binding()
+        check_retention()
     unassigned = f"{response['unassigned_shards']} shard copies are unassigned"
     problems = {}
     if is_lost:

@@ -11,6 +11,7 @@ import engine
 import settings
 from member import (
     CONFIG,
+    LIVE_FILE,
     PLAINTEXT_PORT,
     STAGE_FILE,
     TLS_PORT,
@@ -103,6 +104,7 @@ def render():
         f"{CONFIG}/log4j2.properties": logging,
         f"{CONFIG}/unicast_hosts.txt": seeds(),
         settings.STARTED_FILE: json.dumps(users),
+        LIVE_FILE: "",
         STAGE_FILE: env["DB_TLS"],
         "/run/db/exporter": f"--es.uri={scheme}://metrics:${{secret:metrics}}@127.0.0.1:{port}\n",
     }

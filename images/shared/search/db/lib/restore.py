@@ -20,6 +20,7 @@ from urllib.parse import quote
 
 sys.path.insert(0, "/db/lib")
 import engine
+import retention
 import snapshots
 from analyzers import EMPTY_FILE, describe_missing_files
 from backup_plan import is_system, read_catalog
@@ -35,6 +36,9 @@ RECORD = "cluster.metadata.restore."
 # No client is connected yet. Closed indices count toward the shard limit while they are restored.
 LIMITS = {"indices.recovery.max_bytes_per_sec": "10gb", "cluster.max_shards_per_node": 1000000}
 SETTLE_SECONDS = 30  # the server assigns shards asynchronously
+# How a shard fails if a plugin or dictionary is missing. Damaged data and full disks fail later.
+UNSUPPORTED = re.compile("failed to (create index|update mapping)|Could not load codec")
+REJECTED = re.compile(r"cannot restore index \[(\S+)\] because it cannot be upgraded")
 
 
 def read_record():
@@ -150,7 +154,8 @@ def follow(server, attempt):
 
 class Coordinator:
     def __init__(self, request, server, repository):
-        self.members, self.indices = request["members"], request["plan"]["indices"]
+        self.members, self.indices = request["members"], dict(request["plan"]["indices"])
+        self.unsupported = []  # closed indices that this image cannot open
         self.is_partial = bool(request["plan"]["partial"])
         self.server, self.repository = server, repository
 
@@ -183,6 +188,26 @@ class Coordinator:
     def start_restore(self, **options):
         call(f"/_snapshot/{self.repository}/{SNAPSHOT}/_restore", "POST", options)
 
+    def omit(self, name, why):
+        """The server opens every index that it restores, but the source may not have been able to
+        open a closed one either. That must not prevent the restore of all other indices."""
+        print(f"omitting the closed index {name}: {why}", file=sys.stderr)
+        self.unsupported.append(name)
+        del self.indices[name]
+
+    def start_indices(self):
+        while self.indices:
+            names = ["*", *(f"-{it}" for it in self.unsupported)]
+            try:
+                self.start_restore(indices=names, expand_wildcards="all", partial=self.is_partial)
+                return
+            except Refused as error:
+                rejected = REJECTED.search(str(error))
+                if not (rejected and self.indices.get(rejected[1], {}).get("closed")):
+                    raise
+                self.omit(rejected[1], error)
+                send(b"\n")
+
     def wait_for_primaries(self):
         for _ in self.polls():
             if not patiently(snapshots.in_progress, self.repository, "restore"):
@@ -190,6 +215,12 @@ class Coordinator:
         for one in read_state().shards:
             if one["primary"] and one.get("recovery_source", {}).get("type") == "SNAPSHOT":
                 why = one["unassigned_info"].get("details", "no member has enough free disk space")
+                if one["index"] in self.unsupported:
+                    continue
+                if self.indices.get(one["index"], {}).get("closed") and UNSUPPORTED.search(why):
+                    call(f"/{quote(one['index'])}", "DELETE")
+                    self.omit(one["index"], why)
+                    continue
                 why = f"shard {one['shard']} of index {one['index']}: {why[:600]}"
                 if files := describe_missing_files(self.indices, closed=False):
                     why += f". Supply the missing analyzer files of these indices: {files}"
@@ -202,9 +233,8 @@ class Coordinator:
         self.start_restore(indices=["-*"], include_global_state=True)
         self.wait_for_primaries()
         read_state().adapt(refuse_template)  # replaces the source's default templates
-        if self.indices:
-            self.start_restore(indices=["*"], expand_wildcards="all", partial=self.is_partial)
-            self.wait_for_primaries()
+        self.start_indices()
+        self.wait_for_primaries()
         if missing := sorted(self.indices.keys() - read_state().indices.keys()):
             restore_failed(f"index {missing[0]} is missing")
         snapshots.unregister(self.repository)
@@ -226,14 +256,14 @@ class Coordinator:
     def finish_indices(self):
         """Blocks come last, because they can prevent the other changes."""
         state, chosen = read_state(), {}
-        sizes = state.tier_sizes()
+        sizes, paused = state.tier_sizes(), retention.pause(call, self.indices, state.indices)
         for name in self.indices.keys() & state.indices.keys():
             index, present = self.indices[name], state.indices[name]
             if not index["defaultReplicas"] and not has_lost_replicas(index, sizes):
                 chosen[present["index.uuid"]] = present[REPLICAS]
             if index["closed"] and not call(f"/{quote(name)}/_close", "POST")["acknowledged"]:
                 restore_failed(f"index {name} could not be closed")
-            if settings := final_settings(index, sizes):
+            if settings := final_settings(index, sizes, name in paused):
                 call(f"/{quote(name)}/_settings", "PUT", settings)
             send(b"\n")
         if chosen:
@@ -246,7 +276,7 @@ class Coordinator:
         record(phase="replicating")
         self.wait_for_replicas()
         self.finish_indices()
-        record(phase="loaded")
+        record(phase="loaded", unsupported=" ".join(self.unsupported) or None)
 
 
 def missing_copies(state, names):
@@ -286,9 +316,16 @@ def load(request, recorded):
 def end(request, recorded):
     if recorded.get("phase") != "loaded":
         restore_failed("the part `load` has not succeeded since the last `begin`")
-    state, indices = read_state(), request["plan"]["indices"]
+    state, unsupported = read_state(), recorded.get("unsupported", "").split()
+    planned = request["plan"]["indices"]
+    indices = {name: it for name, it in planned.items() if name not in unsupported}
     if problem := missing_copies(state, indices):
         later(problem)
+    if names := ", ".join(unsupported)[:600]:
+        why = "they need a plugin or dictionary that this image lacks. They remain in the backup"
+        warn(f"these closed indices were not restored: {names}; {why}")
+    if retention.used_ism(request["plan"]):
+        warn(retention.ISM_WARNING)
     sizes = state.tier_sizes()
     if names := [name for name, index in indices.items() if has_lost_replicas(index, sizes)]:
         why = "have fewer replicas than in the backup, because there are too few members"

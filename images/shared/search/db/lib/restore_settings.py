@@ -2,24 +2,18 @@
 
 `index` is an entry of the backup's plan, and `sizes` is a Counter of members by component."""
 
-import engine
+import retention
 import tiers
 from analyzers import EMPTY_FILE, missing_files
 from cluster_state import AUTO_EXPAND, REPLICAS, WAIT
 
 SHARDS, SHARDS_PER_NODE = "index.number_of_shards", "index.routing.allocation.total_shards_per_node"
-LIFECYCLE = "index.lifecycle.name"
 # The plugin removes these settings. They name the source's nodes, or would hinder the restore.
 REPLACED = r"index\.(blocks\..*|routing\.(allocation|rebalance)\..*|lifecycle\.name)"
 
 
 def tier_size(index, sizes):
     return sizes[tiers.tier_of(index["settings"], sizes)]
-
-
-def retention_pause(index):
-    """Returns the settings that keep a data stream's lifecycle from deleting an index."""
-    return engine.RETENTION_PAUSE if index.get("inDataStream") else {}
 
 
 def initial_settings(index, sizes, is_quorum):
@@ -41,18 +35,20 @@ def initial_settings(index, sizes, is_quorum):
         settings[WAIT] = str(min(int(wait), replicas + 1))
     if index.get("closed"):  # it is open only during the restore, and analyzes no text then
         settings |= dict.fromkeys(missing_files(source), EMPTY_FILE)
-    return settings | retention_pause(index) | {REPLICAS: str(replicas)}
+    return settings | retention.pause_settings(index) | {REPLICAS: str(replicas)}
 
 
-def final_settings(index, sizes):
+def final_settings(index, sizes, stays_paused=False):
     """Returns the settings that are applied after all copies of an index have started."""
     source, members = index["settings"], tier_size(index, sizes)
-    kept = {key for key in source if key.startswith("index.blocks.") or key == LIFECYCLE}
+    kept = {key for key in source if key.startswith("index.blocks.") or key == retention.POLICY}
     kept.discard("index.blocks.read_only_allow_delete")  # set because a disk of the source was full
     copies = min(3 if index["defaultReplicas"] else int(source[REPLICAS]) + 1, members)
     if int(source.get(SHARDS_PER_NODE, 0)) * members >= int(source[SHARDS]) * copies:
         kept.add(SHARDS_PER_NODE)
-    return {key: source.get(key) for key in (*kept, *retention_pause(index))}
+    if not stays_paused:
+        kept.update(retention.pause_settings(index))
+    return {key: source.get(key) for key in kept}
 
 
 def has_lost_replicas(index, sizes):

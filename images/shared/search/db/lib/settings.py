@@ -2,20 +2,31 @@
 
 Only the server knows which settings are dynamic. Pass-through settings are therefore written to the
 configuration file at each start. Changes are submitted as persistent cluster settings, and those
-that the server reports as static wait for a restart."""
+that the server reports as static wait for a restart.
+
+A cluster setting overrides the files of all nodes. Each component therefore records its settings,
+and those that differ between components take effect only through the file."""
 
 import json
+import os
 import re
+import time
 from contextlib import suppress
 
 import engine
-from member import Invalid
-from sdk import env, fail, table
+from member import LIVE_FILE, Invalid
+from sdk import env, fail, members, table
 
 STARTED_FILE = "/run/db/started-settings.json"  # the user's settings in the configuration file
 OWNED = "cluster.metadata.settings"  # the keys of the cluster settings that came from spec.config
+COMPONENT = "cluster.metadata.config."  # by component: its settings, and when they last changed
+AGREEMENT_SECONDS = 12  # a change of spec.config reaches the components at slightly different times
 WATERMARK = "cluster.routing.allocation.disk.watermark."
 STATIC = re.compile(r"setting \[([^]]+)\], not (dynamically )?updateable")
+
+
+class Conflict(Exception):
+    """Components have different values for a setting that applies to the whole cluster."""
 
 
 def parse(key, text):
@@ -64,21 +75,72 @@ def read_back(state):
     return {key: values[key] for key in desired() if key in values}
 
 
+def read_records(state):
+    """Returns the records of the components that have members, by component."""
+    keys = {it["component"]: COMPONENT + it["component"] for it in members()}
+    texts = {name: state.settings.get(key) for name, key in keys.items()}
+    return {name: json.loads(text) for name, text in texts.items() if text}
+
+
+def publish(state, wanted):
+    """Records this component's settings, and removes the records of components without members."""
+    own, records = env["DB_SELF_COMPONENT"], read_records(state)
+    changes = {key: None for key in state.settings if key.startswith(COMPONENT)}
+    for name in records:
+        del changes[COMPONENT + name]
+    if records.get(own, {}).get("settings") != wanted:
+        changes[COMPONENT + own] = json.dumps({"settings": wanted, "changed": time.time()})
+    if state.set(changes):
+        state.read_settings()
+
+
+def differing_keys(state, wanted):
+    """Returns the keys that do not have the same value in all components."""
+    publish(state, wanted)
+    deadline = time.monotonic() + AGREEMENT_SECONDS
+    while True:
+        records = read_records(state).values()
+        configs = [it["settings"] for it in records]
+        keys = {key for it in configs for key in it | wanted if it.get(key) != wanted.get(key)}
+        is_recent = any(time.time() < it["changed"] + AGREEMENT_SECONDS for it in records)
+        if not (keys and is_recent and time.monotonic() < deadline):
+            return keys
+        time.sleep(1)
+        state.read_settings()
+
+
+def reject_conflicts(differing):
+    if keys := sorted(it for it in differing if it.startswith(engine.CLUSTER_WIDE_SETTINGS)):
+        why = "applies to the whole cluster, so it must have the same value in all components"
+        raise Conflict(f"{keys[0]} {why}. Move it from spec.components[].config to spec.config")
+
+
+def record_live_keys(keys):
+    with open(f"{LIVE_FILE}.new", "w", encoding="utf-8") as file:
+        file.write(" ".join(keys))
+    os.rename(file.name, LIVE_FILE)
+
+
 def apply(state):
     """Updates the cluster settings in one request, which the server accepts or rejects as a whole.
     Returns whether any changed, and the keys that need a restart."""
     with open(STARTED_FILE, encoding="utf-8") as file:
         started = json.load(file)
-    wanted, owned = desired(), state.settings.get(OWNED, "").split()
-    defaults = dict.fromkeys(owned) | default_watermarks(wanted)
-    dynamic = {
-        key: it for key, it in wanted.items() if key in state.settings or started.get(key) != it
-    }
-    needs_restart = started.keys() - wanted.keys()
+    wanted = desired()
+    differing = differing_keys(state, wanted)
+    reject_conflicts(differing)
+    owned = state.settings.get(OWNED, "").split()
+    defaults = dict.fromkeys([*owned, *differing]) | default_watermarks(wanted)
+    changed = {key for key, it in wanted.items() if started.get(key) != it}
+    common = wanted.keys() - differing
+    dynamic = {key: wanted[key] for key in common if key in state.settings or key in changed}
+    needs_restart = (started.keys() - wanted.keys()) | (changed & differing)
     while True:
         try:
             record = {OWNED: " ".join(sorted(dynamic)) or None}
-            return state.set(defaults | dynamic | record), sorted(needs_restart)
+            is_changed = state.set(defaults | dynamic | record)
+            record_live_keys((changed & dynamic.keys()) - set(engine.DYNAMIC_SETTINGS))
+            return is_changed, sorted(needs_restart)
         except Invalid as error:
             static = STATIC.search(error.reason)
             if not (static and static[1] in dynamic):

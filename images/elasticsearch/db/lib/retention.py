@@ -1,0 +1,1 @@
+../../../shared/search/db/lib/retention.py

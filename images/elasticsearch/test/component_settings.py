@@ -1,0 +1,1 @@
+../../shared/search/test/component_settings.py

@@ -1,0 +1,1 @@
+../../shared/search/test/unsupported_indices.py
