@@ -9,6 +9,7 @@
 mod backend;
 mod contents;
 mod reader;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -247,6 +248,11 @@ impl Repository {
         let about = BufferedStream::of_json(about);
         contents.insert(METADATA_FILE.into(), Content::Stream(Box::new(|| about)));
         let file_count = contents.len() as u64;
+        let reused_size = |content: &Content| match content {
+            Content::Reused(file) => file.meta.size,
+            Content::Stream(_) => 0,
+        };
+        let reused_bytes: u64 = contents.values().map(reused_size).sum();
         let (source, results) = Files::new(contents, parent.is_some());
         let parents = Vec::from_iter(parent.map(|it| it.file.id.to_hex().to_string()));
         let reuse = ParentOptions::default().force(parents.is_empty());
@@ -266,7 +272,7 @@ impl Repository {
         )?;
         ensure!(
             (summary.total_files_processed, summary.total_bytes_processed)
-                == (file_count, read_bytes),
+                == (file_count, read_bytes + reused_bytes),
             "the backup was not uploaded completely"
         );
         let bytes = read_bytes - parts[METADATA_FILE].bytes;
@@ -285,6 +291,7 @@ impl Repository {
     /// Fails if a pack is damaged or missing, or the store is unavailable.
     pub fn commit(&self, draft: Draft, record: &Record) -> Result<()> {
         let mut file = draft.file;
+        file.tree = sizes::record(self, file.tree)?;
         let mut is_intact = true;
         for pack in self.reader()?.packs(file.tree)? {
             is_intact &=

@@ -63,7 +63,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether a blob is in a restic pack file that is not known to be damaged.
-    pub(super) fn is_reusable(&self, blob: &DataId) -> bool {
+    pub(super) fn is_reusable(&self, blob: &impl PackedId) -> bool {
         self.indexes[0].get_index_entry(blob).is_ok()
     }
 
@@ -140,7 +140,7 @@ impl<'a> Reader<'a> {
 
     /// Lists the files of a restic tree. Returns `None` only if the tree is proven to be lost,
     /// because callers then delete its data.
-    fn files(&self, tree: TreeId) -> Result<Option<Vec<Node>>> {
+    pub(super) fn files(&self, tree: TreeId) -> Result<Option<Vec<Node>>> {
         let found = self.first_readable(|index| index.get_tree(&tree))?;
         if let (None, Some(pack)) = (&found, self.pack_of(&tree)) {
             ensure!(

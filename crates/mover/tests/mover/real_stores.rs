@@ -54,6 +54,9 @@ fn restic_checks_and_restores_a_repository_without_backlot() {
     };
     restic("check --read-data");
     assert!(restic("dump --tag new latest data") == noise(2, 3_000_000));
+    let target = directory.path().join("restored");
+    restic(&format!("restore latest --target {}", target.display()));
+    assert!(std::fs::read(target.join("data")).unwrap() == noise(2, 3_000_000));
     assert!(
         String::from_utf8(restic("dump latest database.json"))
             .unwrap()
