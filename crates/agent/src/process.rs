@@ -86,16 +86,22 @@ pub fn reap(main: Option<Pid>) -> Option<End> {
 /// of kills.
 pub fn end_descendants() -> usize {
     let (mut killed, mut pause) = (0, Duration::from_millis(2));
-    loop {
+    // Most calls leave no process behind, and need not read `/proc`.
+    while has_children() {
         killed += kill_descendants(getpid(), &[]);
-        reap(None);
-        if waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) == Err(Errno::ECHILD) {
-            return killed;
+        if has_children() {
+            std::thread::sleep(pause);
         }
-        std::thread::sleep(pause);
         // A process that is blocked in the kernel may take long to exit.
         pause = (pause * 3 / 2).min(Duration::from_millis(200));
     }
+    killed
+}
+
+/// Reaps exited children, and returns whether any child remains.
+fn has_children() -> bool {
+    reap(None);
+    waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) != Err(Errno::ECHILD)
 }
 
 /// Kills all descendants. PID 1 uses one system call; other processes, as in tests, walk their
