@@ -16,7 +16,7 @@ use clap::{Args, value_parser};
 use serde_json::{Value, json};
 
 use super::member_cpu::{Consumer, Sample};
-use super::operator_metrics::{gained, requests};
+use super::operator_metrics::{OPERATOR, gained, requests};
 use crate::install::{self, kubectl, local_cluster};
 
 /// Arguments of `bench idle`.
@@ -32,6 +32,7 @@ pub struct Arguments {
 
 /// Time after the first backups in which the last writes of the creation are made.
 const SETTLING_TIME: Duration = Duration::from_secs(30);
+const CONTAINER_IDS: &str = "jsonpath={.items[*].status.containerStatuses[*].containerID}";
 
 /// Installs the operator on a running local cluster, and measures one idle Database of each type.
 ///
@@ -154,9 +155,15 @@ pub fn measure(cluster: &Layout, databases: &[Database], seconds: u32) -> Result
         }
     }
     let operator = kubectl(cluster, install::NAMESPACE);
+    let containers = || operator.run(&["get", "pods", "-l", OPERATOR, "-o", CONTAINER_IDS]);
+    let containers_before = containers()?;
     let (requests_before, before) = (requests(&operator)?, Sample::take()?);
     sleep(Duration::from_secs(seconds.into()));
     let (after, requests_after) = (Sample::take()?, requests(&operator)?);
+    ensure!(
+        containers()? == containers_before,
+        "the operator restarted during the measurement, which reset its counters"
+    );
 
     let count = |method| gained(&requests_after, &requests_before, method);
     let writes: u64 = ["POST", "PUT", "PATCH", "DELETE"].map(count).iter().sum();
@@ -174,6 +181,11 @@ pub fn measure(cluster: &Layout, databases: &[Database], seconds: u32) -> Result
             let pods = uids.iter().map(|uid| sample.seconds_of(uid));
             pods.filter_map(|it| it.get(&consumer).copied()).sum()
         };
+        let has_agent = |uid: &String| before.seconds_of(uid).contains_key(&Consumer::Agent);
+        ensure!(
+            uids.iter().all(has_agent),
+            "a pod of class {class} has no agent process on this machine"
+        );
         let [agent, polls, helpers, engine] = [
             Consumer::Agent,
             Consumer::Polls,

@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use backlot_e2e::kubectl::Kubectl;
 
+/// Label selector of the operator's pods.
+pub const OPERATOR: &str = "app.kubernetes.io/name=backlot-operator";
+
 /// Counts the requests of all operator replicas by method. Watches are counted separately.
 ///
 /// # Errors
 ///
 /// Fails if the metrics of a replica cannot be read.
 pub fn requests(operator: &Kubectl) -> Result<BTreeMap<String, u64>> {
-    let pods = operator.list("pods", "app.kubernetes.io/name=backlot-operator")?;
+    let pods = operator.list("pods", OPERATOR)?;
     let mut counts = BTreeMap::new();
     for pod in pods {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
