@@ -160,7 +160,8 @@ pub struct BackupStoreStatus {
     /// Generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Time at which the last successful health check of the store completed.
+    /// Time at which the store last passed a health check in a new pod. A monitor pod repeats the
+    /// check every five minutes, and updates the status only after a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_probe_time: Option<Time>,
     /// Conditions of the store. Ready is true if the latest probe could write, read and list an

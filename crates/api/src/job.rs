@@ -3,6 +3,7 @@
 //! Kubernetes resources.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use backlot_standard::backup::Method;
 use backlot_standard::segment_names::SegmentNames;
@@ -42,6 +43,12 @@ pub struct Job {
     pub quota_bytes: Option<u64>,
 }
 
+/// Time between two probes of a working store.
+pub const PROBE_INTERVAL: Duration = Duration::from_mins(5);
+/// Time between two listings of a store's backups. A new backup is watched from the second listing
+/// that includes it, which must precede the operator's check an hour after the backup.
+pub const INVENTORY_INTERVAL: Duration = Duration::from_mins(15);
+
 /// A task that a mover (a backup or restore pod) runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -62,6 +69,12 @@ pub enum Task {
     List(Option<String>),
     /// Checks that the store can be written, read and listed.
     Probe,
+    /// Repeats the probe every [`PROBE_INTERVAL`], and exits when it fails.
+    #[serde(rename_all = "camelCase")]
+    Monitor {
+        /// Whether to also list all backups every [`INVENTORY_INTERVAL`], and exit after a loss.
+        watches_backups: bool,
+    },
 }
 
 impl Task {
@@ -73,7 +86,7 @@ impl Task {
             | Self::Verify(cluster, _)
             | Self::CheckPresence(cluster, _) => std::slice::from_ref(cluster),
             Self::Archive(clusters) => clusters,
-            Self::List(_) | Self::Probe => &[],
+            Self::List(_) | Self::Probe | Self::Monitor { .. } => &[],
         }
     }
 }

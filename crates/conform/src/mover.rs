@@ -142,7 +142,11 @@ impl Mover<'_> {
             Task::Backup(cluster, order) => backlot_mover::back_up(cluster, order, &self),
             Task::Restore(cluster, choice) => backlot_mover::restore(cluster, choice, &self),
             Task::Verify(cluster, is_masked) => backlot_mover::verify(cluster, *is_masked, &self),
-            Task::Archive(_) | Task::CheckPresence(..) | Task::List(_) | Task::Probe => {
+            Task::Archive(_)
+            | Task::CheckPresence(..)
+            | Task::List(_)
+            | Task::Probe
+            | Task::Monitor { .. } => {
                 bail!("the conformance kit does not support this kind of backup store job")
             }
         };

@@ -21,7 +21,7 @@
 //! - [`archive`] copies log segments into the [`log`] next to the repository, for point-in-time
 //!   recovery. [`audit`] checks that the backups and the log are still restorable.
 //! - [`search`] selects a backup, and [`mod@restore`] sends it to a new cluster.
-//! - [`list`] lists the backups in a store.
+//! - [`list`] lists the backups in a store, and [`monitor`] watches a store for failures and losses.
 //!
 //! Invariant: data is reported as stored, or deleted from a member, only after it was read back
 //! from the store.
@@ -45,6 +45,7 @@ pub mod backup;
 pub mod list;
 pub mod log;
 pub mod member;
+pub mod monitor;
 pub mod repository;
 pub mod restore;
 pub mod retention;

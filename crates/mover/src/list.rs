@@ -23,9 +23,8 @@ pub fn each(
     mut visit: impl FnMut(Listed),
 ) -> Result<()> {
     let mut errors = vec![];
-    let namespaces = namespace.map_or_else(|| root.directories(), |it| Ok(vec![it.to_owned()]))?;
-    // `lost+found` belongs to the file system and may be unreadable.
-    for namespace in namespaces.iter().filter(|name| *name != "lost+found") {
+    let namespaces = namespace.map_or_else(|| root.namespaces(), |it| Ok(vec![it.to_owned()]))?;
+    for namespace in &namespaces {
         for name in root.below(namespace).directories()? {
             let database = format!("{namespace}/{name}");
             let access = ClusterAccess {

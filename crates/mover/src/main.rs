@@ -4,7 +4,8 @@
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread::{sleep, spawn};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -13,7 +14,7 @@ use backlot_api::job::{self, Cluster, Job, Keyring, Outcome, Task};
 use backlot_mover::member::Agent;
 use backlot_mover::store::{Quota, Store, credential};
 use backlot_mover::{
-    ClusterAccess, Surroundings, archive, back_up, format_error, list, restore, verify,
+    ClusterAccess, Surroundings, archive, back_up, format_error, list, monitor, restore, verify,
 };
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
@@ -28,6 +29,24 @@ struct Pod {
 impl Pod {
     fn store(&self) -> Result<Store> {
         Store::open(self.runtime.handle(), &self.place, job::DIRECTORY.as_ref())
+    }
+
+    fn probe(&self) -> Result<()> {
+        // A volume that is too full for a pack still accepts a small file.
+        let is_claim = self.place == StoreLocation::Claim;
+        self.store()?.probe(if is_claim { 32 << 20 } else { 8 })
+    }
+
+    /// Watches the store until there is a problem, and returns it. The listing has its own thread,
+    /// because it can take minutes.
+    fn monitor(&'static self, watches_backups: bool) -> anyhow::Error {
+        let (failed, failure) = mpsc::channel();
+        if watches_backups {
+            let failed = failed.clone();
+            spawn(move || failed.send(monitor::list_until_loss(|| self.store(), sleep)));
+        }
+        spawn(move || failed.send(monitor::probe_until_failure(|| self.probe(), sleep)));
+        failure.recv().unwrap_or_else(anyhow::Error::from)
     }
 }
 
@@ -53,7 +72,7 @@ impl Surroundings for Pod {
     }
 
     fn pause(&self, time: Duration) {
-        std::thread::sleep(time);
+        sleep(time);
     }
 }
 
@@ -62,7 +81,7 @@ fn read<T: DeserializeOwned>(name: &str) -> Result<T> {
     Ok(serde_json::from_slice(&bytes.context(name.to_owned())?)?)
 }
 
-/// Runs the job. An archiver's job returns only when it fails.
+/// Runs the job. An archiver and a monitor return only when they fail.
 fn run_job() -> Result<Outcome> {
     let Job {
         place,
@@ -80,15 +99,8 @@ fn run_job() -> Result<Outcome> {
     match &task {
         Task::Backup(cluster, order) => Ok(back_up(cluster, order, pod)),
         Task::Restore(cluster, choice) => Ok(restore(cluster, choice, pod)),
-        Task::Probe => {
-            // A volume that is too full for a pack still accepts a small file.
-            let bytes = if pod.place == StoreLocation::Claim {
-                32 << 20
-            } else {
-                8
-            };
-            pod.store()?.probe(bytes).map(|()| Outcome::Done)
-        }
+        Task::Probe => pod.probe().map(|()| Outcome::Done),
+        Task::Monitor { watches_backups } => Err(pod.monitor(*watches_backups)),
         Task::Verify(cluster, is_masked) => Ok(verify(cluster, *is_masked, pod)),
         Task::CheckPresence(cluster, snapshot) => {
             backlot_mover::audit::check_presence(&pod.connect(cluster)?, snapshot)

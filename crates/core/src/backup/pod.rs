@@ -7,7 +7,7 @@ use backlot_api::database::Placement;
 use backlot_api::job::{self, Job, Task};
 use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
 use backlot_api::metadata::{InheritedMetadata, Metadata};
-use kube::ResourceExt as _;
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::mover::{Mover, Work};
@@ -23,6 +23,7 @@ const ACCOUNT: &str = "backlot-mover";
 /// Directory in which a data masking pod finds the database's connection details, in the
 /// subdirectory `db` (Service Binding layout).
 const BINDINGS: &str = "/bindings";
+const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 
 /// Builds a backup or restore pod, which waits for the Secret that contains its job. `number` is
 /// part of that Secret's name and must be unique among the pods of a job.
@@ -48,6 +49,18 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
         },
         "spec": spec,
     });
+    // `kubectl drain` refuses to evict a pod that has no controller.
+    if let Some(mut owner) = mover.store.owner_ref(&()) {
+        owner.controller = Some(true);
+        body["metadata"]["ownerReferences"] = json!([owner]);
+    }
+    if matches!(
+        mover.work,
+        Work::Task(Task::Archive(_) | Task::Monitor { .. })
+    ) {
+        // These pods never finish, and would keep the cluster autoscaler from removing their node.
+        body["metadata"]["annotations"][SAFE_TO_EVICT] = json!("true");
+    }
     if matches!(mover.work, Work::Mask(..)) {
         // The chart's NetworkPolicy `backlot-mask` selects this label.
         body["metadata"]["labels"][backlot_api::labels::COMPONENT] = json!("mask");
@@ -104,7 +117,7 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     let secret = format!("{}{tenant}", store.spec.secret_ref.name);
     let (store, place) = (&store.spec, store.spec.location());
     let is_read_only = match task {
-        Task::Archive(_) | Task::Backup(..) | Task::Probe => false,
+        Task::Archive(_) | Task::Backup(..) | Task::Probe | Task::Monitor { .. } => false,
         // A restore writes a lease, but must not be able to modify another namespace's backups.
         Task::Restore(cluster, _) => cluster.directory() != cluster.namespace,
         Task::Verify(..) | Task::CheckPresence(..) | Task::List(_) => true,
@@ -142,11 +155,14 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
         "volumeMounts": mounts,
     });
     let mut spec = restricted_spec(container, &volumes);
+    if matches!(task, Task::Monitor { .. }) {
+        spec["containers"][0]["resources"]["requests"] = json!({"cpu": "5m", "memory": "64Mi"});
+    }
     spec["serviceAccountName"] = json!(audience.map(|_| account));
     // A transfer takes time in proportion to the data, so it times out only without progress.
     if matches!(
         task,
-        Task::Archive(_) | Task::Backup(..) | Task::Restore(..)
+        Task::Archive(_) | Task::Backup(..) | Task::Restore(..) | Task::Monitor { .. }
     ) {
         spec["activeDeadlineSeconds"] = Value::Null;
     }

@@ -1,4 +1,5 @@
 //! Checks every hour that the newest backup still exists in the store, unless an archiver does so.
+//! After a successful check, the store's monitor can take over (ADR 79).
 //!
 //! A check never delays a backup or a restore: it gives up the Database's mover to them.
 
@@ -10,7 +11,9 @@ use backlot_api::protection::{BackupCheck, BackupCheckResult};
 use backlot_api::{BackupStore, labels};
 
 use super::mover::{self, JobState, Work};
-use super::{Facts, Step, Subject, archiver, backup_result, is_unfinished, seconds_between};
+use super::{
+    Facts, Step, Subject, archiver, backup_result, is_unfinished, probes, seconds_between,
+};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
@@ -35,6 +38,9 @@ pub(super) fn advance(
     let Some((backup, store)) = checked_backup(facts, subject).zip(store) else {
         return;
     };
+    if is_monitored(facts, subject, backup, store) {
+        return;
+    }
     let due = match last_check(facts, subject) {
         None => backup.completion_time.0.as_second() + INTERVAL_SECONDS,
         Some(check) if check.result == BackupCheckResult::Present => {
@@ -81,6 +87,22 @@ pub(super) fn advance(
         result,
         message,
     });
+}
+
+/// Whether the backup passed a check at a time when the running monitor had already listed its
+/// objects. The monitor ends if one of them is lost. It does not watch archived logs.
+fn is_monitored(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    backup: &BackupResult,
+    store: &BackupStore,
+) -> bool {
+    let check = last_check(facts, subject).filter(|it| it.result == BackupCheckResult::Present);
+    let since = probes::backups_watched_since(store, facts.movers);
+    check.zip(since).is_some_and(|(check, since)| {
+        let start = since.max(backup.completion_time.0);
+        !subject.archives() && seconds_between(start, check.time.0) >= INTERVAL_SECONDS
+    })
 }
 
 /// Fails if the last check could not confirm that the newest backup is still in the store.

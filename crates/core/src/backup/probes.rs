@@ -1,8 +1,13 @@
-//! Health checks of a BackupStore. A short-lived pod probes the store after each edit, every five
-//! minutes, and every minute while the store fails.
+//! Health checks of a BackupStore (ADR 79).
+//!
+//! A short-lived pod probes the store after each edit, and every minute while the store fails. Once
+//! a probe has succeeded, a *monitor* pod takes its place. It repeats the probe without API writes,
+//! and ends when it finds a problem. Whenever no monitor runs, a probe starts every five minutes.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use backlot_api::Reason;
-use backlot_api::job::{Outcome, Task};
+use backlot_api::job::{Outcome, PROBE_INTERVAL, Task};
 use backlot_api::{BackupStore, Shared};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -10,21 +15,79 @@ use kube::ResourceExt as _;
 
 use super::mover::{self, JobState, Mover, Work};
 use super::{BackupAction, find, seconds_between, set_condition};
-use crate::model::names;
+use crate::model::{names, pods};
+
+const MONITOR_PREFIX: &str = "monitor-";
 
 /// Seconds before a failed health check of a BackupStore is retried.
 const RETRY_SECONDS: i64 = 60;
-/// Seconds between two health checks of a working BackupStore.
-const INTERVAL_SECONDS: i64 = 300;
 
-/// Plans the health check of a BackupStore. `pod` is the pod that runs the check, and `start_error`
-/// is the error of the last attempt to start that pod.
+/// What the operator has observed about the health checks of one BackupStore.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Observed<'a> {
+    /// The pod that probes or monitors the store.
+    pub pod: Option<&'a Pod>,
+    /// The error of the last attempt to start that pod.
+    pub start_error: Option<&'a str>,
+    /// Resource version of the store's Secret. The monitor cannot check the password, so a change
+    /// replaces it, and the checks that need the password run again.
+    pub secret_version: Option<&'a str>,
+    /// The image of the pod.
+    pub image: &'a str,
+}
+
+/// Returns the time since which a monitor has been watching the objects of all backups in `store`.
+pub(super) fn backups_watched_since(
+    store: &BackupStore,
+    pods: &[Shared<Pod>],
+) -> Option<Timestamp> {
+    let name = Some(names::probe(&store.name_any()));
+    let pod = pods.iter().find(|pod| pod.metadata.name == name)?;
+    let is_monitor = mover::job_of(pod)?.starts_with(MONITOR_PREFIX);
+    running_since(pod).filter(|_| is_monitor && watches_backups(store))
+}
+
+/// With credentials per namespace, the store's own credentials need not have access to any backup.
+fn watches_backups(store: &BackupStore) -> bool {
+    !store.spec.per_namespace_credentials
+}
+
+/// Returns the start time of a pod that is known to be running. The pod of an unreachable node
+/// stays in the phase `Running`, but is not ready.
+fn running_since(pod: &Pod) -> Option<Timestamp> {
+    let container = pod.status.as_ref()?.container_statuses.as_ref()?.first()?;
+    let started = container
+        .state
+        .as_ref()?
+        .running
+        .as_ref()?
+        .started_at
+        .as_ref()?;
+    (pods::is_ready(pod) && pod.metadata.deletion_timestamp.is_none()).then_some(started.0)
+}
+
+fn monitor(store: &Shared<BackupStore>, observed: Observed<'_>) -> Mover {
+    let mut hasher = DefaultHasher::new();
+    (store.uid(), store.metadata.generation).hash(&mut hasher);
+    (observed.secret_version, observed.image).hash(&mut hasher);
+    Mover {
+        name: names::probe(&store.name_any()),
+        job: format!("{MONITOR_PREFIX}{:016x}", hasher.finish()),
+        namespace: String::new(),
+        store: store.clone(),
+        work: Work::Task(Task::Monitor {
+            watches_backups: watches_backups(store),
+        }),
+    }
+}
+
+/// Plans the health checks of a BackupStore.
 pub fn plan_actions(
     store: &Shared<BackupStore>,
-    pod: Option<&Pod>,
-    start_error: Option<&str>,
+    observed: Observed<'_>,
     now: Timestamp,
 ) -> Vec<BackupAction> {
+    let (pod, start_error) = (observed.pod, observed.start_error);
     let (generation, mut status) = (
         store.metadata.generation,
         store.status.clone().unwrap_or_default(),
@@ -36,17 +99,29 @@ pub fn plan_actions(
     );
     let ready = find(&status.conditions, "Ready").filter(|it| it.observed_generation == generation);
     let stop = || Vec::from_iter(pod.map(|pod| BackupAction::StopMover(Box::new(pod.clone()))));
+    if ready.is_some_and(|it| it.status == "True") {
+        let probed = status.last_probe_time.as_ref();
+        let is_recent = probed.is_some_and(|it| now < it.0 + PROBE_INTERVAL);
+        let monitor = monitor(store, observed);
+        match pod {
+            Some(pod) if mover::job_of(pod) == Some(&monitor.job) => {
+                if is_recent && mover::is_pending(pod) {
+                    return vec![BackupAction::StartMover(Box::new(monitor))];
+                }
+                // A monitor that ends at once must not be restarted continuously.
+                if is_recent || running_since(pod).is_some() {
+                    return vec![];
+                }
+            }
+            Some(_) if is_recent => return stop(),
+            None if is_recent => return vec![BackupAction::StartMover(Box::new(monitor))],
+            _ => {}
+        }
+    }
     // The probe succeeded, but the deletion of its pod was rejected.
     let is_left_over = ready.is_some_and(|it| it.reason == Reason::NotFullyApplied)
-        && pod.is_some_and(crate::model::pods::has_mover_ended);
-    let is_recent = status
-        .last_probe_time
-        .as_ref()
-        .is_some_and(|it| seconds_between(it.0, now) < INTERVAL_SECONDS);
-    if is_recent && ready.is_some_and(|it| it.status == "True")
-        || is_left_over
-        || pod.is_some_and(|pod| mover::job_of(pod) != Some(&job))
-    {
+        && pod.is_some_and(pods::has_mover_ended);
+    if is_left_over || pod.is_some_and(|pod| mover::job_of(pod) != Some(&job)) {
         return stop();
     }
     let start = vec![BackupAction::StartMover(Box::new(Mover {

@@ -17,7 +17,7 @@ fn pod(mut store: Value, namespace: &str, work: Work) -> Value {
         name: "mover".into(),
         job: "job".into(),
         namespace: namespace.into(),
-        store: read(json!({"metadata": {"name": "vault"}, "spec": store})),
+        store: read(json!({"metadata": {"name": "vault", "uid": "store-1"}, "spec": store})),
         work,
     };
     mover_pod(
@@ -107,4 +107,23 @@ fn the_chart_limits_masking_pods_to_members_and_dns() {
             .iter()
             .all(|it| it["port"] == 53 || it["port"] == 5353)
     );
+}
+
+#[test]
+fn long_running_movers_do_not_block_the_removal_of_a_node() {
+    let watches_backups = true;
+    for task in [Task::Archive(vec![]), Task::Monitor { watches_backups }] {
+        let pod = pod(json!({"claimName": "backups"}), "", Work::Task(task));
+        let owner = &pod["metadata"]["ownerReferences"][0];
+        assert_eq!(
+            json!([owner["uid"], owner["controller"]]),
+            json!(["store-1", true])
+        );
+        let annotations = &pod["metadata"]["annotations"];
+        assert_eq!(
+            annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"],
+            "true"
+        );
+        assert!(pod["spec"]["activeDeadlineSeconds"].is_null());
+    }
 }

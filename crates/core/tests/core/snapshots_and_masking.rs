@@ -370,10 +370,15 @@ fn store_is_probed_after_each_edit_and_until_it_is_available() {
     let mut reported = vec![];
     for second in 0..200 {
         store.metadata.generation = Some(1 + second / 100);
-        match probes::plan_actions(&store, pod.as_ref(), None, now)
+        let observed = probes::Observed {
+            pod: pod.as_ref(),
+            ..Default::default()
+        };
+        match probes::plan_actions(&store, observed, now)
             .into_iter()
             .next()
         {
+            Some(BackupAction::StartMover(mover)) if mover.job.starts_with("monitor-") => {}
             Some(BackupAction::StartMover(mover)) => {
                 let mut new: Pod = read(backup::mover_pod(&mover, 1, &fixture.snapshot().operator));
                 let ended = json!({"exitCode": 0, "message": tries.next().unwrap().to_string(), "finishedAt": now});

@@ -8,8 +8,8 @@ use backlot_core::backup::{BackupAction, archiver, mover_pod, probes};
 use backlot_core::database::{reconcile, status};
 use backlot_core::lifecycle::validate;
 use backlot_core::planning::plan::{Plan, Write};
-use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::Pod;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::{Value, json};
 
 use crate::fixture::{Fixture, read};
@@ -285,6 +285,14 @@ fn many_databases_are_spread_over_archivers_that_never_overlap() {
     assert!(many.iter().any(|it| it.name == kept[0].name));
 }
 
+fn running_since(time: Timestamp, ready: &str) -> Option<PodStatus> {
+    read(json!({
+        "phase": "Running",
+        "conditions": [{"type": "Ready", "status": ready}],
+        "containerStatuses": [{"name": "mover", "state": {"running": {"startedAt": time}}}],
+    }))
+}
+
 #[test]
 fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
     let mut fixture = protected();
@@ -294,16 +302,35 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
         read(json!({"lastProbeTime": now, "conditions": [ready]}))
     };
     fixture.stores[0].status = probed("True", "StoreAvailable");
-    let after = |minutes| {
-        probes::plan_actions(
-            &fixture.stores[0],
-            None,
-            None,
-            now + SignedDuration::from_mins(minutes),
-        )
+    let (store, operator) = (fixture.stores[0].clone(), fixture.snapshot().operator);
+    let plan = |pod: Option<&Pod>, secret_version, minutes| {
+        let observed = probes::Observed {
+            pod,
+            secret_version: Some(secret_version),
+            ..Default::default()
+        };
+        probes::plan_actions(&store, observed, now + SignedDuration::from_mins(minutes))
     };
-    assert_eq!(after(4), []);
-    assert!(matches!(after(5)[..], [BackupAction::StartMover(_)]));
+    let started = |minutes| match &plan(None, "1", minutes)[..] {
+        [BackupAction::StartMover(mover)] => (**mover).clone(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(started(5).work, Work::Task(Task::Probe));
+    let monitor = started(4);
+    assert!(matches!(monitor.work, Work::Task(Task::Monitor { .. })));
+
+    let mut pod: Pod = read(mover_pod(&monitor, 1, &operator));
+    let is_stopped = |actions: Vec<_>| matches!(actions[..], [BackupAction::StopMover(_)]);
+    assert!(is_stopped(plan(Some(&pod), "1", 5)), "a pending monitor");
+    pod.status = running_since(now, "True");
+    assert_eq!(plan(Some(&pod), "1", 10_000), []);
+    assert!(is_stopped(plan(Some(&pod), "2", 10_000)), "a new password");
+    pod.status = running_since(now, "False");
+    assert!(is_stopped(plan(Some(&pod), "1", 5)), "an unreachable node");
+    pod.status = read(json!({"phase": "Failed"}));
+    assert_eq!(plan(Some(&pod), "1", 4), []);
+    assert!(is_stopped(plan(Some(&pod), "1", 5)), "a failed monitor");
+
     fixture.stores[0].status = probed("False", "StoreFailed");
     fixture.settle();
     fixture.assert("Protected", "False StoreFailed");
@@ -483,6 +510,38 @@ fn a_vanished_backup_is_reported_and_replaced_without_a_log_archive() {
     assert!(matches!(fixture.task(), Some(Task::CheckPresence(_, id)) if id == "b"));
     fixture.pass(24 * 60);
     assert!(matches!(fixture.task(), Some(Task::Backup(..))));
+}
+
+#[test]
+fn a_monitored_backup_is_checked_once_and_again_when_the_monitor_ends() {
+    let backup = json!({"storeName": "vault", "schedule": "0 0 1 1 *"});
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": backup}));
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    let start_monitor = |fixture: &mut Fixture| {
+        let metadata = json!({"name": "probe.vault", "labels": {labels::JOB: "monitor-1"}});
+        let status = running_since(fixture.now, "True");
+        fixture.other_movers = vec![read(json!({"metadata": metadata, "status": status}))];
+    };
+    let checks_in_four_hours = |fixture: &mut Fixture| {
+        let is_checked = |_: &u8| {
+            let before = backup_status(fixture);
+            fixture.pass(60);
+            backup_status(fixture)["lastCheck"] != before["lastCheck"]
+        };
+        (0..4).filter(is_checked).count()
+    };
+    fixture.presence = Some(json!("done"));
+    start_monitor(&mut fixture);
+    assert_eq!(checks_in_four_hours(&mut fixture), 1);
+    // A new monitor does not know what was lost before it started.
+    start_monitor(&mut fixture);
+    assert_eq!(checks_in_four_hours(&mut fixture), 1);
+    fixture.stores[0].spec.per_namespace_credentials = true;
+    assert_eq!(checks_in_four_hours(&mut fixture), 4);
+    fixture.stores[0].spec.per_namespace_credentials = false;
+    fixture.other_movers.clear();
+    assert_eq!(checks_in_four_hours(&mut fixture), 4);
 }
 
 #[test]

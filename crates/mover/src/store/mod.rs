@@ -183,6 +183,17 @@ impl Store {
         Ok(names.map(str::to_owned).collect())
     }
 
+    /// Lists the namespaces that have a directory under this prefix, which must be the store's root.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be listed.
+    pub fn namespaces(&self) -> Result<Vec<String>> {
+        let mut names = self.directories()?;
+        // `lost+found` belongs to the file system and may be unreadable.
+        names.retain(|name| name != "lost+found" && name != PROBES);
+        Ok(names)
+    }
+
     /// Returns the size of an object in bytes, or `None` if it does not exist.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ mod fixture;
 mod forks;
 mod gaps;
 mod logs;
+mod monitor;
 mod real_stores;
 mod set_member;
 mod sets;

@@ -18,6 +18,7 @@ use backlot_core::backup::stores::StoreAccess;
 use backlot_core::backup::{self, BackupAction, Facts, archiver, probes};
 use backlot_core::health::Source;
 use backlot_core::lifecycle::validate;
+use backlot_core::model::snapshot::OperatorFacts;
 use backlot_core::model::{names, pods};
 use backlot_core::records::{origin, receipt};
 use backlot_kubeio::cache::Key;
@@ -31,6 +32,7 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::agent_client::agents::Agents;
 use crate::controllers::backup::mover_keys::keyring;
@@ -255,29 +257,54 @@ pub struct StoreController<A> {
     operator: Arc<Operator<A>>,
     /// The last error from starting a pod that checks a BackupStore, by pod name.
     start_errors: tokio::sync::Mutex<BTreeMap<String, String>>,
+    /// When each store's Secret was last read and its resource version, by the Secret's name.
+    secret_versions: tokio::sync::Mutex<BTreeMap<String, (Instant, Option<String>)>>,
 }
 
 impl<A> StoreController<A> {
     /// Creates the controller.
     pub fn new(operator: Arc<Operator<A>>) -> Self {
-        let start_errors = tokio::sync::Mutex::default();
         Self {
             operator,
-            start_errors,
+            start_errors: tokio::sync::Mutex::default(),
+            secret_versions: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Returns the resource version of a store's Secret, or `None` if it does not exist. Reads it
+    /// once per probe interval, because the operator does not watch unlabeled Secrets.
+    async fn secret_version(&self, namespace: &str, name: &str) -> kube::Result<Option<String>> {
+        let mut known = self.secret_versions.lock().await;
+        known.retain(|_, (read_at, _)| read_at.elapsed() < job::PROBE_INTERVAL);
+        if let Some((_, version)) = known.get(name) {
+            return Ok(version.clone());
+        }
+        let secrets: Api<Secret> = Api::namespaced(self.operator.client.clone(), namespace);
+        let version = secrets.get_opt(name).await?;
+        let version = version.and_then(|it| it.metadata.resource_version);
+        known.insert(name.to_owned(), (Instant::now(), version.clone()));
+        Ok(version)
     }
 
     /// Reconciles the pod that checks access to each BackupStore, and removes those pods from
     /// `pods`.
-    async fn probe(&self, pods: &mut Vec<Shared<Pod>>) {
+    async fn probe(&self, pods: &mut Vec<Shared<Pod>>, facts: &OperatorFacts) {
         let mut start_errors = self.start_errors.lock().await;
         let before = std::mem::take(&mut *start_errors);
         for store in shared(self.operator.caches.stores.all()) {
             let name = names::probe(&store.name_any());
             let pod = pods.extract_if(.., |pod| pod.name_any() == name).next();
-            let trouble = before.get(&name).map(String::as_str);
+            let secret = self.secret_version(&facts.namespace, &store.spec.secret_ref.name);
+            // An unreadable Secret replaces the monitor, and the next probe reports the error.
+            let secret_version = secret.await.unwrap_or_default();
+            let observed = probes::Observed {
+                pod: pod.as_deref(),
+                start_error: before.get(&name).map(String::as_str),
+                secret_version: secret_version.as_deref(),
+                image: &facts.agent_image,
+            };
             let mut outcome = WriteOutcome::default();
-            for act in probes::plan_actions(&store, pod.as_deref(), trouble, Timestamp::now()) {
+            for act in probes::plan_actions(&store, observed, Timestamp::now()) {
                 let Err(error) = apply_action(&self.operator, &act).await else {
                     continue;
                 };
@@ -314,7 +341,7 @@ impl<A: Agents> Controller for StoreController<A> {
                 .await?;
             return Ok(None);
         }
-        self.probe(&mut pods).await;
+        self.probe(&mut pods, &facts).await;
         let mut databases = shared(caches.databases.all());
         databases.retain(|database| {
             let image = || caches.image(database.status.as_ref()?.image.as_ref()?);
