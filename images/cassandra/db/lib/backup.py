@@ -77,9 +77,7 @@ def restore_space(plan, files, snapshot_bytes):
             own[sstable["keyspace"]] += sstable["bytes"] if file["member"] == SELF else 0
     for name, size in stored.items():
         keyspace = plan["keyspaces"][name]
-        layout = plan["layouts"][keyspace["layout"]]
-        copies = sum(token_ranges.fraction(left, right) * len(it) for left, right, it in layout)
-        if copies:
+        if copies := token_ranges.copies(plan["layouts"][keyspace["layout"]]):
             size *= max(1, snapshot_bytes[name] / own[name]) if own[name] else 1
             size /= copies * (1 - WORKING_SPACE)
             unreplicated += size

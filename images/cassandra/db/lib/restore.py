@@ -4,7 +4,6 @@ The entry `attempt` in the table `state` records that the ring was empty when th
 so that all data belongs to the restore. The entry `load` exists once the tables are created."""
 
 import json
-import shutil
 import sys
 from uuid import uuid4
 
@@ -18,12 +17,9 @@ import restore_schema
 import roles
 import schema
 import token_ranges
-from backup import WORKING_SPACE
 from restore_input import FileRange
 from restore_progress import FINISHED, Progress, read_steps
 from sdk import done, env, fail, later, warn
-
-MAX_BATCH_BYTES = 1 << 30
 
 
 def reject(message, code=30):
@@ -78,13 +74,6 @@ def placement(plan):
     return [token_ranges.ring_version(), {it: factors.get(it) for it in plan["keyspaces"]}]
 
 
-def batch_bytes(member_count):
-    """A member stages one batch, and receives at most one from every member."""
-    volume = shutil.disk_usage("/data").total
-    volume = min(volume, int(env.get("DB_VOLUME_BYTES_DATA") or 0) or volume)
-    return min(MAX_BATCH_BYTES, int(volume * WORKING_SPACE) // (member_count + 1))
-
-
 def begin(request, state):
     plan, members = request["plan"], request["members"]
     if len(members) != len(jmx.ring()):
@@ -96,7 +85,7 @@ def begin(request, state):
     roles.replace(plan["roles"], keyspaces.created() - plan["keyspaces"].keys())
     cql.wait_for_schema_agreement(150, needs_all=True)
     record = {"attempt": str(uuid4()), "set": plan["set"], "members": members}
-    record |= {"placement": placement(plan), "batchBytes": batch_bytes(len(members))}
+    record["placement"] = placement(plan)
     cql.set_state("restore", "load", json.dumps(record))
 
 
@@ -120,7 +109,7 @@ def load(request, state):
     try:
         with maintenance.lock():
             progress = Progress(record["attempt"], record["members"])
-            restore_load.load(request, record["batchBytes"], progress)
+            restore_load.load(request, progress)
     except (OSError, jmx.Error) as error:
         reject(f"member {env['DB_SELF_ID']} cannot load the backup. See its log: {error}", 31)
 

@@ -5,7 +5,7 @@ each member streams one batch to its new replicas. Every member then merges the 
 received. A batch has both a tombstone and all data that it shadows, so merging may purge it."""
 
 import shutil
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import contextmanager
 from itertools import count
 from math import ceil
@@ -16,6 +16,7 @@ import config
 import cql
 import jmx
 import restore_schema
+import restore_space
 import sstables
 import token_ranges
 from restore_input import FileRange
@@ -24,7 +25,6 @@ from sdk import env, fail
 
 STAGING = Path("/data/cassandra/restore")
 SENT_BYTES = "org.apache.cassandra.metrics:type=Streaming,name=TotalOutgoingBytes"
-RESERVED_BYTES = 32 << 20  # Cassandra exits if the volume is full
 GENERATIONS = count(1)  # a path must not recur, because Cassandra can cache its contents
 SECONDS = {"MINUTES": 60, "HOURS": 3600, "DAYS": 86400}
 TIMESTAMPS_PER_SECOND = {"SECONDS": 1, "MILLISECONDS": 10**3, "NANOSECONDS": 10**9}
@@ -56,7 +56,8 @@ class Table:
         return f"table {self.keyspace}.{self.name}"
 
     def stage(self, tokens, directory, progress):
-        """Copies a batch into the directory. Returns the number of bytes that must be streamed."""
+        """Copies a batch into the directory. Returns the number of bytes that must be streamed, and
+        the disk space that they take on each endpoint."""
         sources = intersect(self.layout, [tokens])
         targets = intersect(token_ranges.replicas(self.keyspace), [tokens])
         # A member can still have outdated rows of ranges that it no longer owns.
@@ -64,7 +65,7 @@ class Table:
             member: intersect(targets, [it[:2] for it in sources if member in it[2]])
             for member in {member for _, _, members in sources for member in members}
         }
-        total = 0
+        total, outgoing = 0, Counter()
         for file, version, contents in self.sstables:
             first, last = contents["tokens"]
             if not (wanted := intersect(ranges.get(file["member"], []), [(first - 1, last)])):
@@ -73,9 +74,12 @@ class Table:
             components = {name: FileRange(file, *it, progress.note_work) for name, it in stored}
             sstable = sstables.SSTable(version, components)
             for excerpt in sstable.excerpts(wanted):
+                restore_space.check_staging(self, sstable.staged_bytes(excerpt))
                 sstable.write(excerpt, directory / f"{version}-{next(GENERATIONS)}-big")
-                total += sstable.streamed_bytes(excerpt)
-        return total
+                for endpoint, size in sstable.streamed_bytes(excerpt).items():
+                    total += size
+                    outgoing[endpoint] += sstable.stored_bytes(size)
+        return total, outgoing
 
     def data_files(self):
         return set(self.directory.glob(f"*-{sstables.DATA}"))
@@ -131,13 +135,6 @@ def plan_rounds(tables, batch_bytes, member_count):
     return [batches[it::rounds] for it in range(rounds)]
 
 
-def check_free_space(batches, batch_bytes):
-    """In the worst case, this member receives every batch of the round, and stages one."""
-    sizes = [min(table.bytes, batch_bytes) for table, _ in batches]
-    if shutil.disk_usage("/data").free < sum(sizes) + max(sizes) + RESERVED_BYTES:
-        reject(f"the volume of member {env['DB_SELF_ID']} is full. Raise spec.storage.size")
-
-
 def sent_bytes():
     try:
         return jmx.read("Count", SENT_BYTES)
@@ -153,16 +150,16 @@ def stream(table, directory, expected_bytes, progress):
         reject(f"Cassandra loaded only {sent} of {expected_bytes} bytes of {table}. See its log")
 
 
-def load_round(batches, own_index, batch_bytes, progress):
-    check_free_space(batches, batch_bytes)
-    expected_bytes = 0
+def load_round(batches, own_index, progress):
+    expected_bytes, outgoing = 0, {}
     try:
         if own_index < len(batches):
             table, tokens = batches[own_index]
             directory = STAGING / table.keyspace / table.directory.name
             directory.mkdir(parents=True)
-            expected_bytes = table.stage(tokens, directory, progress)
-        progress.wait_for_others()  # a member that merges must not see incomplete files
+            expected_bytes, outgoing = table.stage(tokens, directory, progress)
+        # Also waits for the members that merge, which must not see incomplete files.
+        restore_space.check_round(outgoing, progress)
         if expected_bytes:
             stream(table, directory, expected_bytes, progress)
     finally:
@@ -175,13 +172,21 @@ def load_round(batches, own_index, batch_bytes, progress):
 
 
 def build_indexes_and_views(plan, is_coordinator, progress):
+    def check_space():
+        restore_space.check_builds(lambda: restore_schema.drop_indexes_and_views(plan))
+
+    def note_work():
+        check_space()
+        progress.note_work()
+
     progress.wait_for_others()
     if is_coordinator:
-        restore_schema.create_indexes_and_views(plan, progress.note_work)
+        restore_schema.create_indexes_and_views(plan, note_work)
     progress.complete_step()
-    progress.wait_for_others()
+    progress.wait_for_others(check_space)
     cql.wait_for_schema_agreement(150, needs_all=True)
     while retrying(restore_schema.unbuilt_indexes_and_views, plan):
+        check_space()
         progress.observe_engine()
         sleep(1)
 
@@ -208,13 +213,13 @@ def tuned_for_loading(tables):
             jmx.call("enableAutoCompaction", table.keyspace, [table.name])
 
 
-def load(request, batch_bytes, progress):
+def load(request, progress):
     plan, members = request["plan"], request["members"]
     tables, own_index = stored_tables(plan, request["files"]), members.index(env["DB_SELF_ID"])
     shutil.rmtree(STAGING, ignore_errors=True)
     with tuned_for_loading(tables):
-        progress.complete_step()
+        batch_bytes = restore_space.agree_on_batch_bytes(tables, progress)
         for batches in plan_rounds(tables, batch_bytes, len(members)):
-            load_round(batches, own_index, batch_bytes, progress)
+            load_round(batches, own_index, progress)
         build_indexes_and_views(plan, own_index == 0, progress)
     progress.complete_step(is_last=True)

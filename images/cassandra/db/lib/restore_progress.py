@@ -3,6 +3,7 @@
 A member's entry has the attempt, its last completed step and a counter that grows while it works.
 A waiting member reports progress to its caller only while the counter of another member grows."""
 
+import json
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from time import monotonic, sleep
@@ -59,10 +60,11 @@ class Progress:
         self.publish()
         report_progress()
 
-    def wait_for_others(self):
+    def wait_for_others(self, on_poll=lambda: None):
         """Returns when all members have completed as many steps as this one."""
         previous, pause = None, 0.05
         while True:
+            on_poll()
             steps = read_steps(self.attempt)
             if all(it in steps and steps[it][0] >= self.step for it in self.members):
                 return
@@ -70,6 +72,14 @@ class Progress:
                 report_progress()
             previous, pause = steps, min(1, pause * 1.3)
             sleep(pause)
+
+    def exchange(self, kind, value):
+        """Returns the values of all members. Another step must precede the next use of `kind`."""
+        retrying(cql.set_state, kind, env["DB_SELF_ID"], json.dumps(value))
+        self.complete_step()
+        self.wait_for_others()
+        values = retrying(cql.state, kind)
+        return {it: json.loads(values[it]) for it in self.members}
 
     def observe_engine(self):
         with suppress(TimeoutError):

@@ -1,6 +1,7 @@
 """Creates the schema of a backup. Indexes and views are created after the data has been loaded."""
 
 import re
+from contextlib import suppress
 
 import cql
 import jmx
@@ -67,6 +68,13 @@ def create_indexes_and_views(plan, on_progress):
             if described["kind"] in DERIVED_KINDS:
                 create_object(described)
                 on_progress()
+
+
+def drop_indexes_and_views(plan):
+    """Stops their builds on all members."""
+    described = [it for name in plan["keyspaces"] for it in schema.describe(name)]
+    with suppress(cql.Rejected):  # another member is dropping them too
+        schema.drop([it for it in described if it.type in DERIVED_KINDS])
 
 
 def unbuilt_indexes_and_views(plan):

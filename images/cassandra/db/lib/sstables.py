@@ -6,7 +6,7 @@ therefore reads the indexes of the `big` format. It never decodes or changes row
 import os
 import re
 from bisect import bisect_right
-from collections import namedtuple
+from collections import Counter, namedtuple
 from struct import pack, unpack
 from zlib import crc32
 
@@ -220,15 +220,24 @@ class SSTable:
         return Cursor(self.components[COMPRESSION].read, offset).number(8)
 
     def streamed_bytes(self, excerpt):
-        """Returns how much the bulk loader must send. It sends a chunk once to each replica."""
-        total, sent_until = 0, {}
+        """Returns how much the bulk loader must send to each replica. It sends a chunk once."""
+        totals, sent_until = Counter(), {}
         for section in excerpt:
             chunks = self.chunks(section.first.position, section.end)
             start, end = self.chunk_offset(chunks.start), self.chunk_offset(chunks.stop)
             for replica in section.replicas:
-                total += end - max(start, sent_until.get(replica, 0))
+                totals[replica] += end - max(start, sent_until.get(replica, 0))
                 sent_until[replica] = end
-        return total
+        return totals
+
+    def staged_bytes(self, excerpt):
+        chunks = self.chunks(excerpt[0].first.position, excerpt[-1].end)
+        return self.chunk_offset(chunks.stop) - self.chunk_offset(chunks.start)
+
+    def stored_bytes(self, data_bytes):
+        """Adds the share of the other components, which the receiver builds."""
+        total = sum(it.size for it in self.components.values())
+        return data_bytes * total // self.components[DATA].size
 
     def write(self, excerpt, prefix):
         """Writes an SSTable with the excerpt's chunks. Its index lists only the first partition of

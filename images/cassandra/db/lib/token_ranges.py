@@ -18,6 +18,11 @@ def fraction(left, right):
     return (right - left) / (MAX_TOKEN - MIN_TOKEN)
 
 
+def copies(layout):
+    """Returns the average number of replicas of the ranges (left, right, replicas)."""
+    return sum(fraction(left, right) * len(it) for left, right, it in layout)
+
+
 def replicas(keyspace):
     """Returns (left, right, endpoints) for all ranges, in order. None of them wraps around."""
     ranges = []
