@@ -23,7 +23,11 @@ risk() { sdk_risks="${sdk_risks:+$sdk_risks, }{\"on\": \"$1\", \"message\": $(qu
 answer() {
   [ -z "${sdk_warnings-}${sdk_risks-}" ] ||
     set -- "{\"warnings\": [${sdk_warnings-}], \"risks\": [${sdk_risks-}], ${1#?}"
-  { printf '%s\n' "$1" > "$DB_RESULT.new" && mv "$DB_RESULT.new" "$DB_RESULT"; } || exit 31
+  case ${DB_VERB-} in
+    # Starting `mv` would be a tenth of a poll's cost, and a partial result only fails that poll.
+    health | role) printf '%s\n' "$1" > "$DB_RESULT" ;;
+    *) printf '%s\n' "$1" > "$DB_RESULT.new" && mv "$DB_RESULT.new" "$DB_RESULT" ;;
+  esac || exit 31
 }
 
 # done_ [CHANGED [OUTPUT]]: exits successfully; call it after verifying the target state. CHANGED is

@@ -7,10 +7,11 @@ PEER_URL="https://$DB_SELF_NAME:2380"
 no_login="cannot log in to etcd as root: it has no quorum, or the password was changed manually"
 
 # base_url HOST: sets `url`, and `ca` if it uses TLS. The local member is `localhost`, where it
-# accepts plaintext in every TLS stage.
+# accepts plaintext in every TLS stage. wget would try only the IPv6 address of that name.
 base_url() {
   case $1/$DB_TLS in
-    localhost/* | */Disabled | */Allowed) url=http://$1:2379 ca= ;;
+    localhost/*) url=http://127.0.0.1:2379 ca= ;;
+    */Disabled | */Allowed) url=http://$1:2379 ca= ;;
     *) url=https://$1:2382 ca=$DB_SECRETS/tls/ca.crt ;;
   esac
 }

@@ -61,7 +61,9 @@ redis() {
 #   before        the number of bytes that the group had written before that epoch
 #   foreign       name and epoch of a marker written by a linked peer; irrelevant to local elections
 read_state() {
-  mark=backlot_$(echo "$DB_CLUSTER_UID" | tr - _) has_marker=''
+  mark=backlot_$DB_CLUSTER_UID has_marker=''
+  # Replaces the hyphens without starting a process, because every poll runs this.
+  while [ "$mark" != "${mark#*-}" ]; do mark=${mark%%-*}_${mark#*-}; done
   [ -n "${DB_LINK_ROLE-}" ] && marks='backlot_*' || marks=$mark
   text=$(redis "${1:-localhost}" 3 "INFO replication persistence memory clients
 CONFIG GET bind
