@@ -132,6 +132,8 @@ pub struct Capabilities {
     pub panels: Vec<Panel>,
     /// How the engine advertises its members to clients.
     pub discovery: Option<AddressKind>,
+    /// Whether the engine's log can be archived for point-in-time recovery.
+    pub archives_log: bool,
     /// Whether certificates may come from a cert-manager issuer.
     pub takes_issuers: bool,
     /// The format of account passwords.
@@ -236,6 +238,10 @@ impl Profile {
                 tasks: manifest.maintenance,
                 panels: manifest.metrics.map(|it| it.panels).unwrap_or_default(),
                 discovery: manifest.discovery.map(|it| it.by),
+                archives_log: manifest
+                    .backup
+                    .as_ref()
+                    .is_some_and(|it| it.spool.is_some()),
                 takes_issuers: manifest.tls.as_ref().is_some_and(|it| it.shared_authority),
                 tls_restarts: manifest.tls.map(|it| !it.restarts.is_empty()),
             },

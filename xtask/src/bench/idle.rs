@@ -77,8 +77,8 @@ pub fn clean_up(fixture: &Fixture) -> Result<()> {
     store::remove(&fixture.kubectl)
 }
 
-/// Creates a Database with yearly backups and, if the type supports it, a DatabaseAccount. TLS and
-/// the log archive are on by default.
+/// Creates a Database with yearly backups and, if the type supports them, a log archive and a
+/// DatabaseAccount. TLS is on by default.
 ///
 /// # Errors
 ///
@@ -87,7 +87,11 @@ pub fn create(fixture: &Fixture, name: &str, profile: &Profile) -> Result<Databa
     let kubectl = &fixture.kubectl;
     let database = Database::new(kubectl, name, profile);
     let mut manifest = database.manifest(profile.members);
-    manifest["spec"]["backup"] = json!({"storeName": kubectl.namespace, "schedule": "0 0 1 1 *"});
+    manifest["spec"]["backup"] = json!({
+        "storeName": kubectl.namespace,
+        "schedule": "0 0 1 1 *",
+        "logArchive": profile.capabilities.archives_log,
+    });
     kubectl.apply(&manifest.to_string())?;
     if let Some([grant, _]) = &profile.grants {
         let account = json!({
