@@ -36,8 +36,12 @@ type backup struct {
 	chains map[partitionID]chain
 	// The highest start offsets that were observed. Kafka's can go back after a leader change.
 	starts map[partitionID]int64
-	// The partitions that were copied again from their start.
-	isRecopied map[partitionID]bool
+	// A time at which each partition's last stable offset was not beyond the end of its chain.
+	caughtUp map[partitionID]time.Time
+	// The partitions that have been rechecked, and when their new records must be copied next.
+	followed    map[partitionKey]bool
+	nextFollow  time.Time
+	isFollowing bool
 	// All committed records below these offsets are in the backup.
 	copied  offsets
 	commits map[groupPartition]groupOffset
@@ -53,13 +57,13 @@ func (s *setCall) commit() (map[string]any, error) {
 	}
 	b := &backup{
 		catalog: s.catalog, output: newExtentWriter(s.output), plan: s.Plan, chains: s.chains(),
-		starts: map[partitionID]int64{}, isRecopied: map[partitionID]bool{}, copied: offsets{},
-		commits: map[groupPartition]groupOffset{},
+		starts: map[partitionID]int64{}, copied: offsets{}, commits: map[groupPartition]groupOffset{},
+		caughtUp: map[partitionID]time.Time{}, followed: map[partitionKey]bool{},
 	}
 	b.output.set = s.options.Set
 	var rest *tail
 	for attempt := 1; rest == nil; attempt++ {
-		if err := b.catchUp(); err != nil {
+		if err := b.catchUpWithTombstones(); err != nil {
 			return nil, err
 		}
 		err := retry(b.readShareOffsets)
@@ -73,7 +77,6 @@ func (s *setCall) commit() (map[string]any, error) {
 	if err := b.requireNoTruncation(); err != nil {
 		return nil, err
 	}
-	unsafe := b.topicsWithExpiredTombstones()
 	contents, err := b.writeTails(rest)
 	if err != nil {
 		return nil, err
@@ -82,7 +85,7 @@ func (s *setCall) commit() (map[string]any, error) {
 	b.output.file.Write(encoded) // Flush reports errors
 	return map[string]any{
 		"Topics": len(contents.Topics), "IsSimultaneous": rest.end.isSimultaneous,
-		"Space": contents.estimateSpace(s.options.MaxPadding), "ExpiredTombstones": unsafe,
+		"Space": contents.estimateSpace(s.options.MaxPadding),
 	}, errors.Join(err, b.output.file.Flush())
 }
 
@@ -118,10 +121,12 @@ func (b *backup) catchUp() error {
 		}
 		for _, key := range b.partitions() {
 			if key.Topic == offsetsTopic {
-				err = b.read(key, b.copied[key], stable[key], false, b.applyCommit)
+				err = b.read(key, b.copied[key], stable[key], false, func(record *kgo.Record) error {
+					return cmp.Or(b.applyCommit(record), b.follow())
+				})
 				b.copied[key] = max(b.copied[key], stable[key])
 			} else {
-				err = b.extend(key, starts[key], stable[key])
+				err = b.extend(key, starts[key], stable[key], began)
 			}
 			if err != nil {
 				return err
@@ -134,43 +139,50 @@ func (b *backup) catchUp() error {
 	return nil
 }
 
-// extend makes a partition's chain reach the given end. It replaces a chain that is not valid.
-func (b *backup) extend(key partitionKey, start, end int64) error {
-	id := b.id(key)
-	start = max(start, b.starts[id])
-	extents := b.chains[id].after(start)
-	if len(extents.holes(start, 0)) > 0 {
-		extents = nil
+// extend makes a partition's chain reach the last stable offset, which was read after the given
+// time. It replaces a chain that is not valid.
+func (b *backup) extend(key partitionKey, start, end int64, observed time.Time) error {
+	id, source := b.id(key), b.log(key)
+	b.starts[id] = max(start, b.starts[id])
+	if b.chains[id] = b.chains[id].after(b.starts[id]); len(b.chains[id].holes(b.starts[id], 0)) > 0 {
+		b.discard(key)
 	}
-	if from := max(start, extents.end()); from < end {
-		added, err := b.output.copy(b.log(key), span{id, from, end})
+	shouldStop := func() bool {
+		return b.output.current.LogBytes >= fileBytes || b.isFollowDue()
+	}
+	for b.copiedUntil(key) < end {
+		from := b.copiedUntil(key)
+		added, err := b.output.copy(source, span{id, from, end}, shouldStop)
 		if err != nil {
 			return err
+		} else if added.To == from { // the topic has been deleted
+			break
 		} else if added.From > from { // records were deleted meanwhile
-			start = added.From
+			b.starts[id] = added.From
 		}
-		extents = append(extents, added).after(start)
+		added.isFresh = added.HasGaps && b.isFresh(key)
+		b.chains[id] = append(b.chains[id], added).after(b.starts[id])
+		if err := b.follow(); err != nil {
+			return err
+		}
 	}
-	b.chains[id], b.starts[id], b.copied[key] = extents, start, max(start, extents.end())
-	if b.mayLackTombstones(key) && !b.isRecopied[id] {
-		b.chains[id], b.isRecopied[id] = nil, true
-		return b.extend(key, start, end)
+	b.copied[key] = b.copiedUntil(key)
+	if b.copied[key] >= end && observed.After(b.caughtUp[id]) {
+		b.caughtUp[id] = observed
 	}
 	return nil
 }
 
-func (b *backup) mayLackTombstones(key partitionKey) bool {
+func (b *backup) copiedUntil(key partitionKey) int64 {
 	id := b.id(key)
-	return b.chains[id].mayLackTombstones(b.plan.tombstoneMillis(id, b.infos[key.Topic]))
+	return max(b.starts[id], b.chains[id].end())
 }
 
-func (b *backup) topicsWithExpiredTombstones() (names []string) {
-	for _, key := range b.partitions() {
-		if b.mayLackTombstones(key) {
-			names = append(names, key.Topic)
-		}
-	}
-	return slices.Compact(names)
+// discard makes the next pass copy a partition from its start.
+func (b *backup) discard(key partitionKey) {
+	delete(b.chains, b.id(key))
+	delete(b.caughtUp, b.id(key))
+	delete(b.followed, key)
 }
 
 func (b *backup) requireNoTruncation() error {

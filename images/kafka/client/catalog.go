@@ -28,6 +28,8 @@ type catalog struct {
 	topics kadm.TopicDetails
 	// How long a partition can be unavailable, if not transientTimeout.
 	leaderTimeout time.Duration
+	// Whether fetches name the leader epoch, which then identifies the replica that was read.
+	checksLeaderEpoch bool
 }
 
 func newCatalog(client *kgo.Client) catalog {

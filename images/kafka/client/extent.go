@@ -44,10 +44,19 @@ type extent struct {
 	HasTransactions bool `json:",omitempty"`
 	// When the span was read, in Unix milliseconds.
 	Began, Ended int64
+	// The leader epoch during the read, or noEpoch if it changed.
+	LeaderEpoch int32
+	// The topic's delete.retention.ms after the read. It is zero in the part `commit`, which can run
+	// long after the last file.
+	TombstoneMillis int64 `json:",omitempty"`
 
 	// The backup that read the span, and the extent's number in its file.
 	set    string
 	number int
+	// Whether the span was read before any tombstone in it could expire.
+	isFresh bool
+	// Whether this and all earlier extents were compared with the same replica afterwards.
+	isRechecked bool
 }
 
 // A chain is the extents of one partition, in order. They do not overlap.
@@ -79,22 +88,6 @@ func (c chain) holes(start, end int64) (ranges [][2]int64) {
 		ranges = append(ranges, [2]int64{start, end})
 	}
 	return ranges
-}
-
-// mayLackTombstones reports whether the chain can have a record but not the tombstone that deleted
-// it. Kafka keeps a tombstone for delete.retention.ms after it has removed the record, so a gap is
-// harmless if all earlier records were read within that time. Between two backups, the setting
-// could have been lower.
-func (c chain) mayLackTombstones(tombstoneMillis int64) bool {
-	for index, later := range c {
-		if later.HasGaps && slices.ContainsFunc(c[:index+1], func(earlier extent) bool {
-			isLate := earlier.set != later.set || later.Ended-earlier.Began > tombstoneMillis
-			return earlier.Bytes > 0 && isLate
-		}) {
-			return true
-		}
-	}
-	return false
 }
 
 // describe returns the index entry of a complete chain.
@@ -144,16 +137,22 @@ func (w *extentWriter) add(record *kgo.Record) error {
 		return errors.New("a record exceeds the backup format's limit of 96 MiB")
 	}
 	binary.BigEndian.PutUint32(w.buffer, uint32(len(w.buffer)-4))
-	w.current.Bytes += int64(len(w.buffer))
-	w.current.Checksum = crc32.Update(w.current.Checksum, castagnoli, w.buffer)
 	w.current.HasTransactions = w.current.HasTransactions || record.Attrs.IsTransactional()
-	_, err := w.file.Write(w.buffer)
+	return w.write(w.buffer)
+}
+
+func (w *extentWriter) write(data []byte) error {
+	w.current.Bytes += int64(len(data))
+	w.current.Checksum = crc32.Update(w.current.Checksum, castagnoli, data)
+	_, err := w.file.Write(data)
 	return err
 }
 
 // copy writes the committed records of a span. If Kafka deletes some of them meanwhile, the extent
-// begins after those. If the topic is deleted, the extent is empty.
-func (w *extentWriter) copy(source *partitionLog, wanted span) (extent, error) {
+// begins after those. If the topic is deleted, the extent is empty. It ends early if shouldStop.
+func (w *extentWriter) copy(
+	source *partitionLog, wanted span, shouldStop func() bool,
+) (extent, error) {
 	w.begin(wanted)
 	for next := wanted.From; next < wanted.To; {
 		epoch := int32(noEpoch)
@@ -176,11 +175,20 @@ func (w *extentWriter) copy(source *partitionLog, wanted span) (extent, error) {
 				return extent{}, source.wrap(err)
 			}
 		}
+		if next == w.current.From {
+			w.current.LeaderEpoch = source.leaderEpoch
+		} else if w.current.LeaderEpoch != source.leaderEpoch {
+			w.current.LeaderEpoch = noEpoch
+		}
 		if next = found.next; found.last != nil {
 			w.current.Last = found.last
 		}
 		w.current.LogBytes += found.logBytes
 		w.current.HasGaps = w.current.HasGaps || found.hasGaps
+		if shouldStop() {
+			w.current.To = next
+			break
+		}
 	}
 	w.current.Ended = time.Now().UnixMilli()
 	return w.current, nil

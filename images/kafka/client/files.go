@@ -61,10 +61,11 @@ func (f *fileReader) readIndex(files []storedFile, name string) (*index, error) 
 		if strings.HasPrefix(partition.Topic, "__backlot_") {
 			return nil, errCorrupt
 		}
-		for number, it := range partition.Pieces {
-			file := cmp.Or(it.File, name)
-			if partition.Pieces[number].File = file; it.Position+it.Bytes > sizes[file] {
-				return nil, fmt.Errorf("%w: file %s is missing or too short", errCorrupt, file)
+		for number := range partition.Pieces {
+			for it := &partition.Pieces[number]; it != nil; it = it.Removed {
+				if it.File = cmp.Or(it.File, name); it.Position+it.Bytes > sizes[it.File] {
+					return nil, fmt.Errorf("%w: file %s is missing or too short", errCorrupt, it.File)
+				}
 			}
 		}
 	}
@@ -75,9 +76,25 @@ func (f *fileReader) readIndex(files []storedFile, name string) (*index, error) 
 func (f *fileReader) requestAll(pieces []queuedPiece) {
 	requests := bufio.NewWriter(f.requests)
 	for _, it := range pieces {
+		if removed := it.Removed; removed != nil {
+			fmt.Fprintln(requests, removed.File, removed.Position, removed.Bytes)
+		}
 		fmt.Fprintln(requests, it.File, it.Position, it.Bytes)
 	}
 	requests.Flush()
+}
+
+// readRemoved must be called before readRecords.
+func (f *fileReader) readRemoved(it piece) (*offsetRanges, error) {
+	if it.Removed == nil {
+		return &offsetRanges{}, nil
+	}
+	content := make([]byte, it.Removed.Bytes)
+	_, err := io.ReadFull(f.input, content)
+	if err != nil || crc32.Checksum(content, castagnoli) != it.Removed.Checksum {
+		return nil, errCorrupt
+	}
+	return &offsetRanges{encoded: content}, nil
 }
 
 // readRecords passes the encoded records of the next requested piece to handle.

@@ -80,6 +80,9 @@ type piece struct {
 	File            string `json:",omitempty"`
 	Position, Bytes int64
 	Checksum        uint32
+	// The offsetRanges that compaction removed after these records were copied. A restore omits
+	// their records, except for tombstones.
+	Removed *piece `json:",omitempty"`
 }
 
 type groupPartition struct {

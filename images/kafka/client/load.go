@@ -126,7 +126,11 @@ func (l *loader) loadRecords() error {
 	})
 	go l.files.requestAll(queue)
 	for _, it := range queue {
-		add := func(content []byte) error { return l.add(it.partition, content) }
+		removed, err := l.files.readRemoved(it.piece)
+		if err != nil {
+			return err
+		}
+		add := func(content []byte) error { return l.add(it.partition, content, removed) }
 		if err := l.files.readRecords(it.piece, add); err != nil {
 			return err
 		} else if err := l.send(it.partition); err != nil {
@@ -136,11 +140,13 @@ func (l *loader) loadRecords() error {
 	return <-l.written
 }
 
-func (l *loader) add(partition *restoredPartition, content []byte) error {
+func (l *loader) add(partition *restoredPartition, content []byte, removed *offsetRanges) error {
 	record, codec, err := decodeRecord(content)
 	if err != nil || record.Offset < partition.sourceEnd || int(codec) >= len(codecs) {
 		return errCorrupt
 	} else if partition.sourceEnd = record.Offset + 1; record.Offset < partition.Start {
+		return nil
+	} else if record.Value != nil && removed.contains(record.Offset) {
 		return nil
 	}
 	// A consumer may support only the codecs of the records that it has yet to read.

@@ -78,14 +78,16 @@ func inParallel[T any](items []T, action func(T) error) error {
 // A partitionLog reads and appends at explicit offsets. It is bound to a topic ID.
 type partitionLog struct {
 	partitionKey
-	cluster *catalog
-	id      kadm.TopicID
-	leader  int32
+	cluster     *catalog
+	id          kadm.TopicID
+	leader      int32
+	leaderEpoch int32
 }
 
 func (c *catalog) log(key partitionKey) *partitionLog {
 	topic := c.topics[key.Topic]
-	return &partitionLog{key, c, topic.ID, topic.Partitions[key.Partition].Leader}
+	partition := topic.Partitions[key.Partition]
+	return &partitionLog{key, c, topic.ID, partition.Leader, partition.LeaderEpoch}
 }
 
 func (l *partitionLog) atLeader(request func(*kgo.Broker) error) error {
@@ -95,7 +97,8 @@ func (l *partitionLog) atLeader(request func(*kgo.Broker) error) error {
 			return nil
 		}
 		if now, _ := l.cluster.admin.Metadata(background, l.Topic); now.Topics.Has(l.Topic) {
-			l.leader = now.Topics[l.Topic].Partitions[l.Partition].Leader
+			partition := now.Topics[l.Topic].Partitions[l.Partition]
+			l.leader, l.leaderEpoch = partition.Leader, partition.LeaderEpoch
 			if now.Topics[l.Topic].ID != l.id {
 				return permanent{errTopicGone}
 			}
@@ -147,6 +150,9 @@ func (l *partitionLog) read(from, to int64, epoch int32) (result page, err error
 		{Topic: l.Topic, TopicID: l.id, Partitions: []kmsg.FetchRequestTopicPartition{partition}},
 	}
 	err = l.atLeader(func(leader *kgo.Broker) error {
+		if l.cluster.checksLeaderEpoch {
+			request.Topics[0].Partitions[0].CurrentLeaderEpoch = l.leaderEpoch
+		}
 		response, err := request.RequestWith(background, leader)
 		if err != nil {
 			return err

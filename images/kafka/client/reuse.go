@@ -31,7 +31,7 @@ func (p *planner) chooseExtents() error {
 		id := p.id(key)
 		extents := previous[id].after(p.starts[key])
 		limit := p.Previous.Plan.tombstoneMillis(id, p.infos[key.Topic])
-		if extents.end() <= p.ends[key] && !extents.mayLackTombstones(limit) {
+		if extents.end() <= p.ends[key] && len(extents.unsafeExtents(limit)) == 0 {
 			p.kept[id] = extents
 		}
 	}
@@ -96,7 +96,7 @@ func (p *planner) isUncompacted(key partitionKey, extents chain) (bool, error) {
 	}
 	holes := extents.holes(start, p.ends[key])
 	if len(holes) > 0 && slices.ContainsFunc(extents, func(it extent) bool {
-		return it.HasGaps && it.From > holes[0][0] // `commit` would reject this chain
+		return it.HasGaps && it.From > holes[0][0] // `commit` would recheck this chain
 	}) {
 		return false, nil
 	}

@@ -118,19 +118,39 @@ func TestDeletedRecordsExpire(t *testing.T) {
 }
 
 func TestMissingTombstones(t *testing.T) {
-	old := extent{piece: piece{Bytes: 1}, set: "a", Began: 0, Ended: 10}
+	old := extent{piece: piece{Bytes: 1}, set: "a", Began: 0, Ended: 10, TombstoneMillis: 200}
 	for _, test := range []struct {
-		name  string
-		later extent
-		want  bool
+		name   string
+		change func(*extent)
+		want   bool
 	}{
-		{"no gaps", extent{set: "b", Ended: 999}, false},
-		{"gaps within delete.retention.ms", extent{set: "a", HasGaps: true, Ended: 100}, false},
-		{"later gaps", extent{set: "a", HasGaps: true, Ended: 101}, true},
-		{"gaps in another backup", extent{set: "b", HasGaps: true, Ended: 20}, true},
+		{"gaps within delete.retention.ms", func(*extent) {}, false},
+		{"no gaps", func(it *extent) { it.HasGaps, it.set, it.Ended = false, "b", 999 }, false},
+		{"later gaps", func(it *extent) { it.Ended = 101 }, true},
+		{"gaps in another backup", func(it *extent) { it.set = "b" }, true},
+		{"a setting that was lower meanwhile", func(it *extent) { it.TombstoneMillis = 99 }, true},
+		{"another replica", func(it *extent) { it.LeaderEpoch = 1 }, true},
+		{"recent records", func(it *extent) { it.Ended, it.isFresh = 999, true }, false},
+		{"rechecked", func(it *extent) { it.Ended, it.isRechecked = 999, true }, false},
 	} {
-		if got := (chain{old, test.later}).mayLackTombstones(100); got != test.want {
+		later := extent{set: "a", HasGaps: true, Ended: 100, TombstoneMillis: 200}
+		test.change(&later)
+		if got := len(chain{old, later}.unsafeExtents(100)) > 0; got != test.want {
 			t.Errorf("%s: got %v", test.name, got)
+		}
+	}
+}
+
+func TestOffsetRanges(t *testing.T) {
+	var written offsetRanges
+	for _, it := range [][2]int64{{0, 1}, {3, 5}, {6, 7}, {8, 1 << 40}, {1 << 41, 1 << 41}} {
+		written.add(it[0], it[1])
+	}
+	ranges := offsetRanges{encoded: written.encoded}
+	for _, offset := range []int64{0, 1, 4, 7, 8, 1<<40 - 1, 1 << 40, 1 << 41} {
+		want := offset == 0 || offset == 4 || offset >= 8 && offset < 1<<40
+		if ranges.contains(offset) != want {
+			t.Errorf("offset %d: want %v", offset, want)
 		}
 	}
 }

@@ -82,6 +82,7 @@ func readSetCall() (*setCall, error) {
 	}
 	call := &setCall{catalog: newCatalog(client), output: os.Stdout}
 	call.input, call.leaderTimeout = bufio.NewReaderSize(os.Stdin, 1<<16), retryTimeout
+	call.checksLeaderEpoch = true
 	line, err := call.input.ReadBytes('\n')
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the request: %w", err)
@@ -141,17 +142,22 @@ func (s *setCall) writeFile() (map[string]any, error) {
 	for _, it := range s.Attributes.Spans {
 		names = append(names, it.Topic)
 	}
-	metadata, _ := s.admin.Metadata(background, slices.Compact(names)...) // only to find the leaders
+	topics := slices.Compact(slices.Clone(names))
+	metadata, _ := s.admin.Metadata(background, topics...) // only to find the leaders
 	s.topics = metadata.Topics
 	output, extents := newExtentWriter(s.output), []extent{}
 	for _, it := range s.Attributes.Spans {
 		source := s.log(partitionKey{it.Topic, it.Partition})
 		source.id = it.kafkaID() // the name can belong to another topic by now
-		copied, err := output.copy(source, it.span)
+		copied, err := output.copy(source, it.span, func() bool { return false })
 		if err != nil {
 			return nil, err
 		}
 		extents = append(extents, copied)
+	}
+	retentions := s.readTombstoneMillis(topics...)
+	for index, name := range names {
+		extents[index].TombstoneMillis = retentions[name]
 	}
 	return map[string]any{"Extents": extents}, output.file.Flush()
 }

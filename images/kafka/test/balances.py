@@ -129,12 +129,20 @@ assert throttle.sample_writes(sample, {"t 0": 5})["rates"] == sample["rates"] ==
 rates = throttle.broker_rates(1000, {("t", 0): ({1, 2}, {3})}, sample["rates"])
 assert rates == {"1": 7000, "2": 7000, "3": 4000}
 
-# A list of replicas that Kafka would reject as too long becomes a wildcard.
-for count, expected in (1, "0:3"), (9000, "*"):
-    client, copies = Mock(), {("t", index): ({1, 2}, {3}) for index in range(count)}
-    throttle.set_replicas(client, "t", throttle.topic_settings(copies)["t"])
-    values = client.alter_configs.call_args.args[2]
-    assert values["follower.replication.throttled.replicas"] == expected
+# A list of replicas that Kafka would reject as too long becomes a wildcard. An administrator's
+# entries return afterwards, whether or not the verb crashed before it set the wildcard.
+KEY = "follower.replication.throttled.replicas"
+for count, expected in (1, ["7:7", "0:3"]), (9000, ["*"]):
+    copies = {("t", index): ({1, 2}, {3}) for index in range(count)}
+    needed = throttle.wanted_settings(copies, {})["TOPIC t"][KEY]
+    merged, record = throttle.merge(KEY, ["7:7"], needed, [])
+    assert merged == expected
+    for current in merged, ["7:7"]:
+        assert throttle.merge(KEY, current, needed, [record])[0] == expected
+        assert throttle.merge(KEY, current, [], [record])[0] == ["7:7"]
+# An administrator's wildcard, and an entry that a move also needs, stay too.
+for theirs in ["*"], ["0:3"]:
+    assert throttle.merge(KEY, theirs, ["0:3"], []) == (theirs, {"own": [], "replaced": []})
 
 # A changed limit reaches the moves that continue in the background.
 throttle.JOB, throttle.LIMIT = f"{scratch.name}/job", f"{scratch.name}/limit"

@@ -153,13 +153,13 @@ client.create_topic("i-deleted", 1, 1, {})
 write("i-deleted", [(None, b"<new>")])
 
 
-def change_during_backup():
+def change_during_backup(_):
     client.delete_topic(client.topics()["i-deleted"]["id"])
     write("i-log", [(None, b"<late>")])
     purge("i-recreated", 2)
 
 
-third = Backup(second, before_files=change_during_backup)
+third = Backup(second, after_plan=change_during_backup)
 assert not spans(third, "i-log") and not spans(third, "i-purged"), third.plan
 assert [spans(third, it)[0][0] for it in ("i-tombstone", "i-policy", "i-superseded")] == [0, 10, 0]
 latest, fourth = contents(), Backup(third)
@@ -188,6 +188,59 @@ while time() < began + 15:
 stop.set()
 churn.join()
 assert time() < began + 100, "a backup has waited for a deleted topic"
+
+# Keys are deleted throughout a backup that takes longer than delete.retention.ms.
+KEYS, deleted, stop = 2000, [], Event()
+client.create_topic("i-slow", 1, 1, EAGER | {"delete.retention.ms": "3000"})
+write("i-slow", [(str(it), b"<kept>" + os.urandom(500)) for it in range(KEYS)])
+
+
+def delete_keys():
+    while not stop.wait(0.2) and len(deleted) < KEYS // 2:
+        write("i-slow", [(str(len(deleted)), None)])
+        deleted.append(time())
+
+
+def prolong(stored):
+    """Each span takes a fetch."""
+    for file in stored.plan["Files"]:
+        for span in [it for it in file["Spans"] if it["Topic"] == "i-slow"]:
+            file["Spans"].remove(span)
+            file["Spans"] += [span | {"From": it, "To": it + 2} for it in range(0, KEYS, 2)]
+
+
+def lose_tombstone(_):
+    client.alter_configs("BROKER", "", {"log.cleaner.backoff.ms": "200"})
+    deleter.start()
+    deadline = time() + 120
+    while b"0" in {it.key() for it in read("i-slow")}:
+        assert time() < deadline
+        sleep(0.5)
+    committing.append(time())
+
+
+def change_leader(stored):
+    for file in stored.files:
+        for it in file["attributes"].get("Extents", []):
+            it["LeaderEpoch"] = -1
+
+
+deleter, committing = Thread(target=delete_keys, daemon=True), []
+slow = Backup(fourth, after_plan=prolong, before_commit=lose_tombstone)
+print(f"The commit of the slow backup took {time() - committing[0]:.0f} seconds.")
+stop.set()
+deleter.join()
+client.alter_configs("BROKER", "", {"log.cleaner.backoff.ms": None})
+assert not slow.result.get("warnings") and b"<kept>" not in slow.copied[f"commit.{brokers[0]}"]
+# Gaps are read again if another replica may still have the deleted records.
+moved = Backup(fourth, before_commit=change_leader)
+assert b"<kept>" in moved.copied[f"commit.{brokers[0]}"]
+for stored in slow, moved:
+    stored.restore()
+    table = {int(it.key()): it.value() for it in read("i-slow")}
+    live = sorted(key for key, value in table.items() if value)
+    assert live == list(range(live[0], KEYS)), "a deleted key is back, or another one is missing"
+    assert sum(it < committing[0] for it in deleted) <= live[0] <= len(deleted), live[0]
 
 # Each backup restores on its own.
 for stored, records in (second, expected), (third, latest), (fourth, latest):

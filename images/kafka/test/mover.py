@@ -77,14 +77,14 @@ def call(verb, part, member, request, respond):
 class Backup:
     """A backup set. A dedicated controller takes part in it."""
 
-    def __init__(self, previous=None, before_files=None, before_commit=None):
+    def __init__(self, previous=None, after_plan=None, before_commit=None):
         os.environ["DB_PARAM_SET"] = os.urandom(8).hex()
         self.members, self.files, self.contents, self.copied = [*brokers, "m10001"], [], {}, {}
         known = {it["name"]: it for it in previous.files} if previous else {}
         request = {"previous": previous and {"plan": previous.plan, "files": previous.files}}
         self.plan = json.loads(self.part("begin", brokers[0], **request)[0])
-        if before_files:
-            before_files()
+        if after_plan:
+            after_plan(self)
         for member in self.members:
             for it in json.loads(self.part("list", member, plan=self.plan, **request)[0]):
                 name = it["name"]

@@ -5,7 +5,7 @@ import os
 import subprocess
 
 import administration
-from kafka import PROGRAM, Client, list_topics, session
+from kafka import PROGRAM, Client, session
 from replicas import intended_factors
 from sdk import done, env, fail, members, settings, warn
 
@@ -66,11 +66,6 @@ def commit():
             "The last backup found no instant at which no producer was committing. It contains "
             "only whole transactions, but each producer's last one is from a slightly different "
             "time. After a restore, records that one producer passed to another can be repeated."
-        )
-    if topics := summary["ExpiredTombstones"]:
-        warn(
-            f"A restore of the last backup can bring back deleted keys of {list_topics(topics)}, "
-            "because reading a partition took longer than delete.retention.ms. Raise that setting."
         )
     return {"position": f"{summary['Topics']} topics", "restoreSpace": summary["Space"]}
 

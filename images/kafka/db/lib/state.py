@@ -11,7 +11,7 @@ copies         whether the mirror's worker may replicate
 copied         whether it has replicated since clients last wrote
 restore        the progress of a restore
 loaded N       the result of broker N's part of a restore
-throttled      the topics and brokers on which the image has set replication throttles
+throttle K N   the replication throttles that the image has set on the topic or broker N
 import         whether an import is copying or has been opened
 """
 
