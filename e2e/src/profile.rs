@@ -132,8 +132,6 @@ pub struct Capabilities {
     pub panels: Vec<Panel>,
     /// How the engine advertises its members to clients.
     pub discovery: Option<AddressKind>,
-    /// Whether the engine's log can be archived for point-in-time recovery.
-    pub archives_log: bool,
     /// Whether certificates may come from a cert-manager issuer.
     pub takes_issuers: bool,
     /// The format of account passwords.
@@ -238,10 +236,6 @@ impl Profile {
                 tasks: manifest.maintenance,
                 panels: manifest.metrics.map(|it| it.panels).unwrap_or_default(),
                 discovery: manifest.discovery.map(|it| it.by),
-                archives_log: manifest
-                    .backup
-                    .as_ref()
-                    .is_some_and(|it| it.spool.is_some()),
                 takes_issuers: manifest.tls.as_ref().is_some_and(|it| it.shared_authority),
                 tls_restarts: manifest.tls.map(|it| !it.restarts.is_empty()),
             },

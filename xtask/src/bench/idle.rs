@@ -90,7 +90,7 @@ pub fn create(fixture: &Fixture, name: &str, profile: &Profile) -> Result<Databa
     manifest["spec"]["backup"] = json!({
         "storeName": kubectl.namespace,
         "schedule": "0 0 1 1 *",
-        "logArchive": profile.capabilities.archives_log,
+        "logArchive": profile.backup.as_ref().is_some_and(|it| it.spool.is_some()),
     });
     kubectl.apply(&manifest.to_string())?;
     if let Some([grant, _]) = &profile.grants {
