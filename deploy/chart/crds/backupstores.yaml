@@ -459,7 +459,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lastProbeTime:
-                description: Time at which the last successful health check of the store completed.
+                description: Time at which the store last passed a health check in a new pod. A monitor pod repeats the check every five minutes, and updates the status only after a failure.
                 format: date-time
                 nullable: true
                 type: string
