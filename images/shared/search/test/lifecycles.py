@@ -9,12 +9,12 @@ import retention
 from retention import FUTURE, ORIGIN, PAUSED, POLICY
 
 
-def pause(planned, stream=None, present=None):
+def pause(planned, stream=None):
     """Returns the held indices, whether ILM was stopped, and the record."""
     streams = {"logs": {"indices": [{"index_name": it} for it in planned], **(stream or {})}}
     call = Mock(return_value={"metadata": {"data_stream": {"data_stream": streams}}})
     planned = {name: {"settings": it} for name, it in planned.items()}
-    held = retention.pause(call, planned, present or {})
+    held = retention.pause(call, planned)
     is_stopped = any(it.args == ("/_ilm/stop", "POST") for it in call.call_args_list)
     return held, is_stopped, call.call_args.args[2]["persistent"][PAUSED]
 
@@ -23,8 +23,7 @@ policy, lifecycle = {POLICY: "logs"}, {"lifecycle": {"data_retention": "1d"}}
 assert pause({"a": {}}) == (set(), False, None)
 assert pause({"a": {}}, {"lifecycle": {"enabled": False}}) == (set(), False, None)
 assert pause({"a": policy}) == (set(), True, "ilm")
-assert pause({"a": policy, "b": {}}, lifecycle) == ({"b"}, True, "ilm streams")
-assert pause({"a": policy}, lifecycle, {"a": {"index.lifecycle.prefer_ilm": "false"}})[0] == {"a"}
+assert pause({"a": policy, "b": {}}, lifecycle) == ({"a", "b"}, True, "ilm streams")
 assert pause({"a": {}}, {"failure_indices": [{"index_name": "a"}]}) == ({"a"}, False, "streams")
 
 

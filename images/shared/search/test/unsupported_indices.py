@@ -47,6 +47,8 @@ def after_shard_failure(name, why):
 
 
 assert after_rejection("closed") == ["*", "-closed"] and after_rejection("open") == "failed"
-assert after_shard_failure("closed", "failed to create index") == ["closed"]
-assert after_shard_failure("open", "failed to create index") == "failed"
+UNKNOWN = "failed to create index, failure IllegalArgumentException[Unknown tokenizer type [icu]]"
+assert after_shard_failure("closed", UNKNOWN) == ["closed"]
+assert after_shard_failure("open", UNKNOWN) == "failed"
+assert after_shard_failure("closed", "failed to create index, failure OutOfMemoryError") == "failed"
 assert after_shard_failure("closed", "failed recovery: checksum failed") == "failed"

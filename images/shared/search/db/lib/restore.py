@@ -36,8 +36,12 @@ RECORD = "cluster.metadata.restore."
 # No client is connected yet. Closed indices count toward the shard limit while they are restored.
 LIMITS = {"indices.recovery.max_bytes_per_sec": "10gb", "cluster.max_shards_per_node": 1000000}
 SETTLE_SECONDS = 30  # the server assigns shards asynchronously
-# How a shard fails if a plugin or dictionary is missing. Damaged data and full disks fail later.
-UNSUPPORTED = re.compile("failed to (create index|update mapping)|Could not load codec")
+# How a shard fails if a plugin or dictionary is missing. Other causes must fail the restore.
+UNSUPPORTED = re.compile(
+    "failed to (create index|update mapping).*(IllegalArgumentException|MapperParsing|hunspell)"
+    "|Could not load codec",
+    re.DOTALL,
+)
 REJECTED = re.compile(r"cannot restore index \[(\S+)\] because it cannot be upgraded")
 
 
@@ -256,7 +260,7 @@ class Coordinator:
     def finish_indices(self):
         """Blocks come last, because they can prevent the other changes."""
         state, chosen = read_state(), {}
-        sizes, paused = state.tier_sizes(), retention.pause(call, self.indices, state.indices)
+        sizes, paused = state.tier_sizes(), retention.pause(call, self.indices)
         for name in self.indices.keys() & state.indices.keys():
             index, present = self.indices[name], state.indices[name]
             if not index["defaultReplicas"] and not has_lost_replicas(index, sizes):

@@ -29,30 +29,25 @@ def pause_settings(index):
     return {ORIGIN: str(FUTURE + max(int(index["settings"].get(ORIGIN, 0)), 0) % FUTURE)}
 
 
-def managed_by_streams(call, is_managed_by_ilm):
-    """Returns the indices that the lifecycle of a data stream can delete."""
+def managed_by_streams(call):
+    """Returns the indices that the lifecycle of a data stream can delete. That includes those with
+    an ILM policy, because the stream takes over when the user removes the policy."""
     state = call("/_cluster/state/metadata?filter_path=metadata.data_stream")
     names = set()
     for stream in state.get("metadata", {}).get("data_stream", {}).get("data_stream", {}).values():
         names |= {it["index_name"] for it in stream.get("failure_indices", [])}
         if "lifecycle" in stream and stream["lifecycle"].get("enabled", True):
-            indices = (it["index_name"] for it in stream["indices"])
-            names |= {it for it in indices if not is_managed_by_ilm(it)}
+            names |= {it["index_name"] for it in stream["indices"]}
     return names
 
 
-def pause(call, planned, present):
+def pause(call, planned):
     """Runs before the indices get their policies back. Returns those whose `pause_settings` stay.
-    `planned` has the plan's indices, and `present` the settings of the restored ones."""
+    `planned` has the plan's indices."""
     with_policy = {name for name, it in planned.items() if it["settings"].get(POLICY)}
     if with_policy:
         call("/_ilm/stop", "POST")
-
-    def is_managed_by_ilm(name):
-        prefers_ilm = present.get(name, {}).get("index.lifecycle.prefer_ilm") != "false"
-        return name in with_policy and prefers_ilm
-
-    held = managed_by_streams(call, is_managed_by_ilm) & planned.keys()
+    held = managed_by_streams(call) & planned.keys()
     kinds = " ".join(kind for kind, names in (("ilm", with_policy), ("streams", held)) if names)
     call("/_cluster/settings", "PUT", {"persistent": {PAUSED: kinds or None}})
     return held
