@@ -28,7 +28,7 @@ use crate::controllers::accounts::AccountController;
 use crate::controllers::backup::outcomes::restored;
 use crate::controllers::backup::{BackupController, StoreController};
 use crate::controllers::class::{ClassController, Inspector};
-use crate::controllers::database::reconcile::DatabaseController;
+use crate::controllers::database::reconcile::{DatabaseController, waits_for_quota};
 use crate::controllers::database_object::ObjectController;
 use crate::controllers::links::LinkController;
 use crate::controllers::operation::OperationController;
@@ -448,9 +448,7 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         &queues.accounts,
     ]);
     watch_kind(client, scope, Config::default(), &caches.databases, edited);
-    // Quota changes need not enqueue Databases: a rejected Database is retried every few seconds.
-    let quotas = enqueue_into(&[&queues.quotas]);
-    watch_kind(client, scope, Config::default(), &caches.quotas, quotas);
+    watch_quotas(client, scope, caches, queues);
     let (work_queues, operations) = (queues.clone(), Arc::clone(&caches.operations));
     let on_operation = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
         Some(database) => work_queues.backups.enqueue(&database),
@@ -522,6 +520,20 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
         databases_only(),
     );
     watch_kind(client, scope, managed, &caches.policies, databases_only());
+}
+
+/// Watches the DatabaseQuotas, whose status changes with the usage of their namespace.
+fn watch_quotas(client: &Client, scope: &str, caches: &Caches, queues: &Queues) {
+    let (queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
+    let on_change = move |quota: Key| {
+        queues.quotas.enqueue(&quota);
+        for database in databases.in_namespace(&quota.namespace) {
+            if waits_for_quota(&database) {
+                queues.databases.enqueue_rate_limited(&Key::of(&*database));
+            }
+        }
+    };
+    watch_kind(client, scope, Config::default(), &caches.quotas, on_change);
 }
 
 /// Watches the users' ConfigMaps and Secrets that Databases may read.

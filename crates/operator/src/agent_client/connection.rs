@@ -5,6 +5,7 @@
 //! application traffic, and ends a watch [`DEAD_PEER_TIMEOUT`] after the last packet.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +32,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limits concurrent TLS handshakes. Without a limit, the handshakes of a new process would all
 /// time out and be retried together.
 static HANDSHAKES: Semaphore = Semaphore::const_new(256);
+/// The same limit for agents whose last handshake failed. Each can hold a permit until the timeout,
+/// so they must not take those of healthy agents.
+static RETRIED_HANDSHAKES: Semaphore = Semaphore::const_new(128);
 /// Timeout for the response headers and, separately, for the response body.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection is kept for reuse. Calls to a member come in bursts.
@@ -199,6 +203,8 @@ pub struct Peer {
     identity: Identity,
     /// The connection of the previous call, for reuse.
     cached_sender: Arc<Mutex<Option<Sender>>>,
+    /// Whether the last attempt opened a TCP connection, but failed in the TLS handshake.
+    has_failed_handshake: Arc<AtomicBool>,
 }
 
 type Sender = http1::SendRequest<Full<Bytes>>;
@@ -221,6 +227,7 @@ impl Peer {
             name,
             identity,
             cached_sender: Arc::default(),
+            has_failed_handshake: Arc::default(),
         }
     }
 
@@ -237,15 +244,27 @@ impl Peer {
         handshake: impl FnOnce(TcpStream, Arc<rustls::ClientConfig>, ServerName<'static>) -> F,
     ) -> Result<S, CallError> {
         let name = ServerName::try_from(self.name.clone()).map_err(|error| self.failed(&error))?;
+        // A retry can wait longer than an agent keeps a silent connection open, so it waits first.
+        let retry_permit = if self.has_failed_handshake.swap(false, Ordering::Relaxed) {
+            Some(RETRIED_HANDSHAKES.acquire().await)
+        } else {
+            None
+        };
         let stream = self.within_deadline(TcpStream::connect(&self.address));
         let stream = stream.await?;
         let ready = stream
             .set_nodelay(true)
             .and_then(|()| enable_keepalive(&stream));
         ready.map_err(|error| self.failed(&error))?;
-        let _permit = HANDSHAKES.acquire().await;
+        let _permit = match retry_permit {
+            Some(permit) => permit,
+            None => HANDSHAKES.acquire().await,
+        };
         let config = Arc::clone(&self.identity.config);
-        self.within_deadline(handshake(stream, config, name)).await
+        let stream = self.within_deadline(handshake(stream, config, name)).await;
+        self.has_failed_handshake
+            .store(stream.is_err(), Ordering::Relaxed);
+        stream
     }
 
     async fn within_deadline<T, E: std::fmt::Display>(
@@ -410,6 +429,29 @@ async fn skip_headers(stream: &mut LineStream) -> Result<(), WatchError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_retried_handshake_leaves_the_permits_to_other_agents() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = rustls::ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(rustls::RootCertStore::empty())
+            .with_no_client_auth();
+        let identity = Identity {
+            config: Arc::new(config),
+        };
+        let address = listener.local_addr().unwrap().to_string();
+        let peer = Peer::new(address, "member".into(), identity);
+        let retry_permits = || {
+            peer.connect(|_, _, _| async { Ok::<_, &str>(RETRIED_HANDSHAKES.available_permits()) })
+        };
+        let stalled = peer.connect(|_, _, _| async { Err::<(), _>("stalled") });
+        stalled.await.unwrap_err();
+        assert_eq!(retry_permits().await.unwrap(), 127);
+        assert_eq!(retry_permits().await.unwrap(), 128);
+    }
 
     #[tokio::test]
     async fn keepalive_settings_match_the_dead_peer_timeout() {

@@ -62,8 +62,8 @@ impl Controller for QuotaController {
         if status != quota.status {
             let mut updated = DatabaseQuota::clone(&quota);
             updated.status = status;
-            let stored = writes::replace_status(&self.client, &updated).await?;
-            self.caches.quotas.record_write(&quota, stored);
+            // Not recorded in the cache, so that the watch wakes the Databases that wait for quota.
+            writes::replace_status(&self.client, &updated).await?;
         }
         Ok(Some(RESYNC_INTERVAL))
     }

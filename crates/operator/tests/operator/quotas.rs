@@ -3,6 +3,7 @@
 use backlot_api::{Database, DatabaseQuota};
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::controller::Controller as _;
+use backlot_operator::controllers::database::reconcile::reconcile;
 use backlot_operator::controllers::quota_status::QuotaController;
 use backlot_operator::runtime::caches::Caches;
 use k8s_openapi::api::core::v1::Pod;
@@ -85,6 +86,22 @@ async fn members_count_until_they_have_left() {
             (footprint.members, footprint.storage_bytes >> 30),
             (members, members)
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn databases_that_are_over_quota_or_stopped_are_not_polled() {
+    let mut world = three_members(json!({})).await;
+    limit(&world, &json!({"members": 3}));
+    world.server.create(&database("new", json!({}))).unwrap();
+    world.replaces_pods = true;
+    world.edit(|it| it.spec.stopped = true);
+    world.steps(30).await;
+    for (name, reason) in [("new", "QuotaExceeded"), (NAME, "Stopped")] {
+        assert_eq!(world.condition(name, "Ready").1, reason);
+        let key = Key::of(&database(name, json!({})));
+        let delay = Box::pin(reconcile(&world.operator, &key, world.epoch)).await;
+        assert!(delay.unwrap().unwrap().as_secs() >= 60, "{name}");
     }
 }
 

@@ -12,7 +12,7 @@ use backlot_api::Database;
 use backlot_api::Reason;
 use backlot_core::database::status;
 use backlot_core::health::{self, Source};
-use backlot_core::lifecycle::validate;
+use backlot_core::lifecycle::{stopping, validate};
 use backlot_core::model::snapshot::Snapshot;
 use backlot_core::planning::plan::{Activity, ActivityKind, Plan, Write, working};
 use backlot_kubeio::cache::Key;
@@ -36,6 +36,9 @@ use crate::security::pki::PkiError;
 const MAX_STEPS: usize = 4;
 /// Requeue interval for a Database that has not reached its desired state.
 const UNSETTLED_INTERVAL: Duration = Duration::from_secs(5);
+/// Requeue interval for a new Database that exceeds a quota. A change of the quota or of its usage
+/// triggers a reconcile earlier.
+const QUOTA_INTERVAL: Duration = Duration::from_mins(1);
 /// Requeue interval for a Database in its desired state, to detect drift that no watch reported.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 /// Retry delay while caches sync.
@@ -109,7 +112,7 @@ pub async fn reconcile<A: Agents>(
     let is_settled = plan.activities.iter().all(is_paused)
         && plan.writes.is_empty()
         && plan.operations.is_empty()
-        && is_ready(&snapshot.database)
+        && (is_ready(&snapshot.database) || stopping::is_stopped(&snapshot.database))
         && !is_deferred;
     // Write the status.
     let recorded = Box::pin(record_or_report(
@@ -137,6 +140,8 @@ pub async fn reconcile<A: Agents>(
     let delay = if is_settled {
         operator.memory(key, |memory| memory.recently_created.clear());
         jittered_resync_interval(key)
+    } else if waits_for_quota(&snapshot.database) && !is_deferred {
+        QUOTA_INTERVAL
     } else {
         UNSETTLED_INTERVAL
     };
@@ -208,6 +213,15 @@ fn jittered_resync_interval(key: &Key) -> Duration {
 fn expects_member_reports(database: &Database) -> bool {
     let mut groups = database.status.iter().flat_map(|status| &status.groups);
     groups.any(|group| group.bootstrapped) && database.metadata.deletion_timestamp.is_none()
+}
+
+/// Whether a Database has no members because its spec exceeds a quota.
+pub(crate) fn waits_for_quota(database: &Database) -> bool {
+    let mut statuses = database.status.iter().filter(|it| it.groups.is_empty());
+    statuses.any(|status| {
+        let mut conditions = status.conditions.iter();
+        conditions.any(|it| it.type_ == "Ready" && it.reason == Reason::QuotaExceeded)
+    })
 }
 
 fn is_ready(database: &Database) -> bool {
