@@ -45,9 +45,6 @@ pub struct Job {
 
 /// Time between two probes of a working store.
 pub const PROBE_INTERVAL: Duration = Duration::from_mins(5);
-/// Time between two listings of a store's backups. A new backup is watched from the second listing
-/// that includes it, which must precede the operator's check an hour after the backup.
-pub const INVENTORY_INTERVAL: Duration = Duration::from_mins(15);
 
 /// A task that a mover (a backup or restore pod) runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,7 +69,7 @@ pub enum Task {
     /// Repeats the probe every [`PROBE_INTERVAL`], and exits when it fails.
     #[serde(rename_all = "camelCase")]
     Monitor {
-        /// Whether to also list all backups every [`INVENTORY_INTERVAL`], and exit after a loss.
+        /// Whether to also list all backups periodically, and exit after a loss.
         watches_backups: bool,
     },
 }

@@ -19,7 +19,7 @@ use crate::log::Log;
 use crate::member::Member;
 use crate::repository::{Content, Depth, Draft, Record, Repository, STREAM_FILE, Snapshot};
 use crate::store::{QuotaExhausted, WriteFailed};
-use crate::{ClusterAccess, format_error};
+use crate::{ClusterAccess, format_error, monitor};
 
 /// Maximum number of snapshot IDs that fit into the pod's termination message.
 const MAX_REPORTED_IDS: usize = 230;
@@ -80,6 +80,8 @@ pub(crate) fn take(
         .iter()
         .find(is_requested)
         .context("the backup is missing from the store after it was written")?;
+    // Without the announcement, the monitor ends and the operator checks the backups itself.
+    drop(monitor::announce_backup(&access.store, now()));
     // The backup is valid even if nothing can be deleted, as in a store with object lock.
     let maintained = maintain(access, &repository, request, now())
         .context("cannot apply the backup retention policy: old backups were not deleted");

@@ -43,7 +43,10 @@ impl Pod {
         let (failed, failure) = mpsc::channel();
         if watches_backups {
             let failed = failed.clone();
-            spawn(move || failed.send(monitor::list_until_loss(|| self.store(), sleep)));
+            spawn(move || {
+                let Err(error) = monitor::list_until_loss(|| self.store());
+                failed.send(error)
+            });
         }
         spawn(move || failed.send(monitor::probe_until_failure(|| self.probe(), sleep)));
         failure.recv().unwrap_or_else(anyhow::Error::from)

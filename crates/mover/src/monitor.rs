@@ -6,12 +6,33 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use backlot_api::job::{INVENTORY_INTERVAL, PROBE_INTERVAL};
+use backlot_api::job::PROBE_INTERVAL;
+use jiff::Timestamp;
+use pariter::IteratorExt as _;
 
 use crate::store::Store;
+
+/// Time between the starts of two listings.
+const LISTING_INTERVAL: Duration = Duration::from_mins(15);
+/// Maximum duration of a listing. A new backup is watched from the second listing that includes it,
+/// which must precede the operator's check an hour after the backup.
+const LISTING_TIMEOUT: Duration = Duration::from_mins(10);
+const CONCURRENT_LISTINGS: usize = 16;
+/// Directory of an object that is named after the time of a repository's newest backup. Unlike a
+/// snapshot, it distinguishes a new backup from an old one that a rollback has brought back.
+const LAST_BACKUP: &str = "last-backup";
+
+/// Notifies the monitor that a repository has a new backup, so that retention may delete objects.
+pub(crate) fn announce_backup(repository: &Store, now: Timestamp) -> Result<()> {
+    let (markers, name) = (repository.below(LAST_BACKUP), now.as_second().to_string());
+    markers.write(&name, vec!["\n".into()])?;
+    let mut older = markers.list()?.into_iter().filter(|it| it.0 != name);
+    older.try_for_each(|it| markers.remove(&it.0))
+}
 
 /// Calls `probe` periodically until it fails, and returns its error.
 pub fn probe_until_failure(
@@ -26,17 +47,18 @@ pub fn probe_until_failure(
     }
 }
 
-/// Lists the backups periodically until objects are lost or a listing fails, and returns the cause.
-pub fn list_until_loss(
-    open: impl Fn() -> Result<Store>,
-    pause: impl Fn(Duration),
-) -> anyhow::Error {
+/// Lists the backups periodically.
+///
+/// # Errors
+/// Returns only with an error: if objects are lost, or a listing fails or takes too long.
+pub fn list_until_loss(open: impl Fn() -> Result<Store>) -> Result<std::convert::Infallible> {
     let mut inventory = Inventory::default();
     loop {
-        if let Err(error) = open().and_then(|store| inventory.update(&store)) {
-            return error;
-        }
-        pause(INVENTORY_INTERVAL);
+        let started = Instant::now();
+        inventory.update(&open()?)?;
+        let took = started.elapsed();
+        ensure!(took < LISTING_TIMEOUT, "listing the store took {took:?}");
+        sleep(LISTING_INTERVAL.saturating_sub(took));
     }
 }
 
@@ -47,12 +69,13 @@ pub struct Inventory {
     repositories: BTreeMap<String, Listing>,
 }
 
-/// The objects of one repository, as hashes of their names and sizes.
+/// The state of one repository.
 #[derive(Default)]
 struct Listing {
-    snapshots: HashSet<u64>,
-    /// Pack files, and the second copies of the configuration and the key.
-    others: HashSet<u64>,
+    /// Hashes of the names and sizes of the objects that a restore needs.
+    objects: HashSet<u64>,
+    /// Time of the newest backup, in Unix seconds.
+    last_backup: Option<i64>,
     /// Whether a backup was added since the previous listing. Its retention may still be running.
     has_new_backup: bool,
 }
@@ -66,22 +89,25 @@ impl Inventory {
     /// # Errors
     /// Fails if an object has disappeared or changed its size, or if the store cannot be listed.
     pub fn update(&mut self, store: &Store) -> Result<()> {
-        let mut repositories = BTreeMap::new();
+        let mut paths = vec![];
         for namespace in store.namespaces()? {
-            for name in store.below(&namespace).directories()? {
-                let path = format!("{namespace}/{name}");
-                let listing = self.list(&store.below(&path))?;
-                repositories.insert(path, listing);
-            }
+            let names = store.below(&namespace).directories()?;
+            paths.extend(names.iter().map(|name| format!("{namespace}/{name}")));
         }
+        let list = |path: String| self.list(&store.below(&path)).map(|it| (path, it));
+        let mut repositories: BTreeMap<_, _> = std::thread::scope(|scope| {
+            (paths.into_iter())
+                .parallel_map_scoped_custom(scope, |it| it.threads(CONCURRENT_LISTINGS), list)
+                .collect::<Result<_>>()
+        })?;
         for (path, before) in &self.repositories {
             let mut missing = Listing::default();
             let after = repositories.get_mut(path).unwrap_or(&mut missing);
-            after.has_new_backup = !after.snapshots.is_subset(&before.snapshots);
-            let is_complete = before.snapshots.is_subset(&after.snapshots)
-                && before.others.is_subset(&after.others);
+            after.has_new_backup = after.last_backup > before.last_backup;
+            let is_exempt = after.has_new_backup
+                || before.has_new_backup && after.last_backup == before.last_backup;
             ensure!(
-                is_complete || before.has_new_backup || after.has_new_backup,
+                is_exempt || before.objects.is_subset(&after.objects),
                 "objects of the repository {path} have disappeared or changed"
             );
         }
@@ -90,16 +116,16 @@ impl Inventory {
     }
 
     fn list(&self, repository: &Store) -> Result<Listing> {
-        let hashes = |directory| -> Result<HashSet<u64>> {
-            let objects = repository.below(directory).list()?;
-            Ok(objects.iter().map(|it| self.hasher.hash_one(it)).collect())
-        };
-        // A backup that completes during the listing has not deleted anything before its snapshot
-        // exists, so the snapshots are listed last.
-        let others = &hashes("data")? | &hashes("spare")?;
+        let mut objects = HashSet::new();
+        for directory in ["data", "snapshots", "spare"] {
+            let found = repository.below(directory).list()?;
+            objects.extend(found.iter().map(|it| self.hasher.hash_one((directory, it))));
+        }
+        // Listed last, because a backup writes it before its retention deletes anything.
+        let markers = repository.below(LAST_BACKUP).list()?;
         Ok(Listing {
-            snapshots: hashes("snapshots")?,
-            others,
+            objects,
+            last_backup: markers.iter().filter_map(|it| it.0.parse().ok()).max(),
             has_new_backup: false,
         })
     }

@@ -143,6 +143,23 @@ fn job(served: &[(&Database, Cluster)], store: &BackupStore, operator: &Operator
     format!("archive-{:016x}", hasher.finish())
 }
 
+/// Makes a change of a store's Secret replace its archivers, which would otherwise keep using the
+/// old password and hide the change. Without the Secret, a replacement could not start.
+///
+/// `secret_version` returns the resource version of a store's Secret.
+pub fn follow_secrets<'a>(
+    desired: &mut [Mover],
+    archivers: &[Shared<Pod>],
+    secret_version: impl Fn(&BackupStore) -> Option<&'a str>,
+) {
+    for archiver in desired {
+        match secret_version(&archiver.store) {
+            Some(version) => archiver.job = format!("{}-{version}", archiver.job),
+            None => keep_running(archiver, archivers),
+        }
+    }
+}
+
 /// Postpones replacing a log archiver pod while members are shutting down. A new pod might start
 /// too late to archive their last log segments.
 ///

@@ -158,8 +158,8 @@ pub struct Step {
     pub actions: Vec<BackupAction>,
     /// When to reconcile again if no event arrives.
     pub requeue_after: Option<Duration>,
-    /// The BackupStore for which a backup is queued, and the backup's creation time. The controller
-    /// must reconcile the oldest ones when a slot of that store may have become free.
+    /// The queue in which a backup or a check waits, and since when. Each BackupStore has one queue
+    /// for each. The controller must reconcile the oldest ones when a slot may have become free.
     pub waits_for_slot: Option<(String, Timestamp)>,
     /// Whether the controller must watch VolumeSnapshots. The watch starts on demand, because many
     /// Kubernetes clusters do not have that kind.
@@ -201,11 +201,17 @@ pub fn step(facts: &Facts<'_>) -> Step {
                 &mut step,
             );
         }
-        (Some(_), None) => {
+        (Some(database), None) => {
             in_place_restore::advance(facts, None, &mut step);
             // Leave a running mover alone until the desired state is known again.
             step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
-            step.requeue_after = Some(REQUEUE_BUSY);
+            // The acceptance of a first spec changes the status, which triggers a reconcile.
+            let is_accepted = database.status.iter().any(|it| it.accepted_spec.is_some());
+            step.requeue_after = Some(if is_accepted {
+                REQUEUE_BUSY
+            } else {
+                REQUEUE_IDLE
+            });
         }
     }
     let is_idle = |pod: &&Pod| mover::job_of(pod) != step.job.as_deref();

@@ -9,6 +9,8 @@ use backlot_api::backup::BackupResult;
 use backlot_api::job::{Outcome, Task};
 use backlot_api::protection::{BackupCheck, BackupCheckResult};
 use backlot_api::{BackupStore, labels};
+use jiff::Timestamp;
+use kube::ResourceExt as _;
 
 use super::mover::{self, JobState, Work};
 use super::{
@@ -73,7 +75,11 @@ pub(super) fn advance(
                 facts.mover_start_error.map(str::to_owned),
             )
         }
-        None if !has_free_slot(facts, store) => return,
+        None if !has_free_slot(facts, store) => {
+            let since = Timestamp::from_second(due).unwrap_or(facts.now);
+            step.waits_for_slot = Some((format!("{}/checks", store.name_any()), since));
+            return;
+        }
         _ => {
             let domain = &subject.snapshot.operator.cluster_domain;
             let cluster = mover::cluster(subject.database(), [], domain);

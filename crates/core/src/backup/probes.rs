@@ -10,12 +10,13 @@ use backlot_api::Reason;
 use backlot_api::job::{Outcome, PROBE_INTERVAL, Task};
 use backlot_api::{BackupStore, Shared};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 use super::mover::{self, JobState, Mover, Work};
 use super::{BackupAction, find, seconds_between, set_condition};
 use crate::model::{names, pods};
+use crate::planning::volume_locality;
 
 const MONITOR_PREFIX: &str = "monitor-";
 
@@ -32,8 +33,20 @@ pub struct Observed<'a> {
     /// Resource version of the store's Secret. The monitor cannot check the password, so a change
     /// replaces it, and the checks that need the password run again.
     pub secret_version: Option<&'a str>,
+    /// Whether the store's claim must not be mounted permanently. See [`blocks_claim`].
+    pub is_claim_exclusive: bool,
     /// The image of the pod.
     pub image: &'a str,
+}
+
+/// Whether a monitor would block the deletion of a store's claim, or keep other pods from mounting
+/// it. `volume` is the claim's volume.
+pub fn blocks_claim(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> bool {
+    let modes = claim.spec.as_ref().and_then(|it| it.access_modes.as_ref());
+    let has_mode = |mode: &str| modes.into_iter().flatten().any(|it| it == mode);
+    let is_on_one_node = volume.and_then(volume_locality::selectors).is_some();
+    let is_shared = has_mode("ReadWriteMany") || has_mode("ReadWriteOnce") && is_on_one_node;
+    !is_shared || claim.metadata.deletion_timestamp.is_some()
 }
 
 /// Returns the time since which a monitor has been watching the objects of all backups in `store`.
@@ -104,6 +117,8 @@ pub fn plan_actions(
         let is_recent = probed.is_some_and(|it| now < it.0 + PROBE_INTERVAL);
         let monitor = monitor(store, observed);
         match pod {
+            _ if observed.is_claim_exclusive && is_recent => return stop(),
+            _ if observed.is_claim_exclusive => {}
             Some(pod) if mover::job_of(pod) == Some(&monitor.job) => {
                 if is_recent && mover::is_pending(pod) {
                     return vec![BackupAction::StartMover(Box::new(monitor))];

@@ -24,6 +24,10 @@ use crate::lifecycle::stopping::final_archive;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 
+/// Seconds for which a store's probe may be unable to start, as during a node drain, before the
+/// store counts as failed. Its claim or its Secret may be gone.
+const PROBE_START_SECONDS: i64 = 180;
+
 pub(super) fn update_status(
     [facts, snapshot_facts]: [&Facts<'_>; 2],
     subject: Subject<'_>,
@@ -178,11 +182,19 @@ fn check_backups(
         .status
         .as_ref()
         .and_then(|it| find(&it.conditions, "Ready"));
-    if let Some(failed) = probe.filter(|it| it.reason == Reason::StoreFailed) {
-        return Err(refuse(
-            Reason::StoreFailed,
-            format!("BackupStore {}: {}", settings.store_name, failed.message),
-        ));
+    let has_failed = probe.is_some_and(|it| {
+        let age = seconds_between(it.last_transition_time.0, facts.now);
+        it.reason == Reason::StoreFailed
+            || it.reason == Reason::MoverNotStarting && age >= PROBE_START_SECONDS
+    });
+    if has_failed {
+        // The store's error changes with every probe, and would be written to all its Databases.
+        let why = format!(
+            "BackupStore {0} fails its health check. An administrator can read the error with \
+             `kubectl describe backupstore {0}`",
+            settings.store_name
+        );
+        return Err(refuse(Reason::StoreFailed, why));
     }
     let own = subject.own_backups(facts);
     let newest = own

@@ -325,15 +325,83 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
     pod.status = running_since(now, "True");
     assert_eq!(plan(Some(&pod), "1", 10_000), []);
     assert!(is_stopped(plan(Some(&pod), "2", 10_000)), "a new password");
+    let exclusive = |pod, minutes| {
+        let observed = probes::Observed {
+            pod,
+            secret_version: Some("1"),
+            is_claim_exclusive: true,
+            ..Default::default()
+        };
+        probes::plan_actions(&store, observed, now + SignedDuration::from_mins(minutes))
+    };
+    assert!(is_stopped(exclusive(Some(&pod), 10_000)), "a deleted claim");
+    assert_eq!(exclusive(None, 4), []);
     pod.status = running_since(now, "False");
     assert!(is_stopped(plan(Some(&pod), "1", 5)), "an unreachable node");
     pod.status = read(json!({"phase": "Failed"}));
     assert_eq!(plan(Some(&pod), "1", 4), []);
     assert!(is_stopped(plan(Some(&pod), "1", 5)), "a failed monitor");
 
+    fixture.stores[0].status = probed("False", "MoverNotStarting");
+    fixture.pass(2);
+    fixture.assert("Protected", "True");
+    fixture.pass(1);
+    fixture.assert("Protected", "False StoreFailed");
     fixture.stores[0].status = probed("False", "StoreFailed");
     fixture.settle();
     fixture.assert("Protected", "False StoreFailed");
+    fixture.stores[0].status.as_mut().unwrap().conditions[0].message = "403 after 3.9 ms".into();
+    assert_eq!(fixture.acts(), []);
+}
+
+#[test]
+fn only_a_claim_that_other_pods_can_still_mount_is_monitored() {
+    let node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [node]}]}});
+    let local = read(json!({"spec": {"nodeAffinity": affinity}}));
+    for (mode, volume, deleted, is_blocked) in [
+        ("ReadWriteMany", None, None, false),
+        ("ReadWriteMany", None, Some("2027-01-01T00:00:00Z"), true),
+        ("ReadWriteOnce", Some(&local), None, false),
+        ("ReadWriteOnce", None, None, true),
+        ("ReadWriteOncePod", Some(&local), None, true),
+    ] {
+        let metadata = json!({"deletionTimestamp": deleted});
+        let claim = read(json!({"metadata": metadata, "spec": {"accessModes": [mode]}}));
+        assert_eq!(probes::blocks_claim(&claim, volume), is_blocked, "{mode}");
+    }
+}
+
+#[test]
+fn a_changed_secret_replaces_an_archiver_and_a_missing_one_does_not() {
+    let fixture = protected();
+    let operator = fixture.snapshot().operator;
+    let plan = |version, pods: &[Shared<Pod>]| {
+        let databases = [fixture.world.database.clone().into()];
+        let shards = archiver::Shards::of(pods);
+        let mut all = archiver::desired_archivers(&databases, fixture.offers(), &shards, &operator);
+        archiver::follow_secrets(&mut all, pods, |_| version);
+        all
+    };
+    let mut pod: Pod = read(mover_pod(&plan(Some("1"), &[])[0], 1, &operator));
+    pod.status = running_since(fixture.now, "True");
+    let pods = [pod.into()];
+    let changes = |version| archiver::plan_actions(plan(version, &pods), &pods).len();
+    assert_eq!([Some("1"), Some("2"), None].map(changes), [0, 1, 0]);
+}
+
+#[test]
+fn a_check_without_a_free_slot_is_queued_by_its_due_time() {
+    let mut fixture = Fixture::new(json!({"members": 1, "backup": {"storeName": "vault"}}));
+    fixture.settle();
+    fixture.complete("a", &["a"]);
+    let labels = json!({labels::JOB: "check-1", labels::STORE: "vault"});
+    let slots = fixture.stores[0].spec.max_concurrent_backups as usize;
+    fixture.other_movers = vec![read(json!({"metadata": {"labels": labels}})); slots];
+    fixture.pass(90);
+    let (queue, since) = fixture.step().waits_for_slot.unwrap();
+    assert_eq!(queue, "vault/checks");
+    assert!(fixture.now.duration_since(since) > SignedDuration::from_mins(25));
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! The store monitor notices lost objects, and ignores retention.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use anyhow::ensure;
+use backlot_mover::Surroundings as _;
 use backlot_mover::monitor::{Inventory, probe_until_failure};
 
 use crate::damage::{delete, files};
@@ -35,11 +37,32 @@ fn a_lost_or_truncated_object_ends_the_monitor() {
     assert!(inventory.update(&fixture.store.below("empty")).is_err());
 }
 
+fn take_second_backup(fixture: &Fixture) {
+    fixture.pause(Duration::from_hours(1));
+    fixture.set_data(&noise(2, 100_000));
+    fixture.back_up("second", 1).unwrap();
+}
+
+#[test]
+fn a_store_that_goes_back_in_time_ends_the_monitor() {
+    let (fixture, _) = with_backup();
+    let paths = || ["snapshots", "last-backup"].map(|it| files(&fixture, it).remove(0));
+    let old = paths().map(|path| (fixture.store.read(&path, None).unwrap(), path));
+    take_second_backup(&fixture);
+    // This monitor has never seen the first backup.
+    let mut inventory = Inventory::default();
+    inventory.update(&fixture.store).unwrap();
+    for (new, (content, path)) in paths().iter().zip(old) {
+        delete(&fixture.store, new);
+        fixture.store.write(&path, vec![content]).unwrap();
+    }
+    assert!(inventory.update(&fixture.store).is_err());
+}
+
 #[test]
 fn retention_is_not_a_loss() {
     let (fixture, mut inventory) = with_backup();
-    fixture.set_data(&noise(2, 100_000));
-    fixture.back_up("second", 1).unwrap();
+    take_second_backup(&fixture);
     inventory.update(&fixture.store).unwrap();
     // Pruning may still be running at the first listing.
     delete(&fixture.store, &files(&fixture, "data")[0]);

@@ -155,7 +155,7 @@ impl Default for Caches {
             volume_snapshots: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             snapshots_needed: Arc::default(),
             stores: Cache::new(Rules {
-                is_same: is_equal_ignoring_probe_time,
+                is_same: is_equal_ignoring_probe_details,
                 ..Rules::new(Grouping::Own).with_strip(keep_own_annotations)
             }),
             namespaces: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
@@ -450,11 +450,15 @@ pub(crate) fn is_equal_for_planning(before: &Database, after: &Database) -> bool
     is_equal_ignoring_version(&before, after)
 }
 
-/// Whether a BackupStore has changed only by passing another probe, which concerns no Database.
-fn is_equal_ignoring_probe_time(before: &BackupStore, after: &BackupStore) -> bool {
+/// Whether a BackupStore has changed only by another probe with the same result, which concerns no
+/// Database.
+fn is_equal_ignoring_probe_details(before: &BackupStore, after: &BackupStore) -> bool {
     let mut before = before.clone();
     if let (Some(before), Some(after)) = (before.status.as_mut(), after.status.as_ref()) {
         before.last_probe_time.clone_from(&after.last_probe_time);
+        for (before, after) in before.conditions.iter_mut().zip(&after.conditions) {
+            before.message.clone_from(&after.message);
+        }
     }
     is_equal_ignoring_version(&before, after)
 }

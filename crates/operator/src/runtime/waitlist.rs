@@ -1,4 +1,4 @@
-//! The Databases whose backups wait for a free slot of their BackupStore.
+//! The Databases whose backups or backup checks wait for a free slot of their BackupStore.
 //!
 //! Thousands can wait at once, so they are not polled. The list only orders their reconciles, and
 //! may be lost at any time.
@@ -13,7 +13,7 @@ use jiff::Timestamp;
 /// another offer.
 const CANDIDATES: usize = 8;
 
-/// The name of a BackupStore, and the creation time of the backup that waits for it.
+/// The name of a queue of a BackupStore, and the time since which the Database has been waiting.
 type Entry = (String, Timestamp);
 
 /// The waiting Databases.

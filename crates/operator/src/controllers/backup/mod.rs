@@ -4,6 +4,8 @@
 pub(crate) mod mover_keys;
 pub(crate) mod outcomes;
 pub(crate) mod receipts;
+mod start_attempts;
+mod store_inputs;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -32,11 +34,12 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions
 use kube::{Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use crate::agent_client::agents::Agents;
 use crate::controllers::backup::mover_keys::keyring;
 use crate::controllers::backup::outcomes::{FailedActions, restored};
+use crate::controllers::backup::start_attempts::StartAttempts;
+use crate::controllers::backup::store_inputs::StoreInputs;
 use crate::controllers::database::queries;
 use crate::runtime::caches::Caches;
 use crate::runtime::context::Operator;
@@ -257,8 +260,8 @@ pub struct StoreController<A> {
     operator: Arc<Operator<A>>,
     /// The last error from starting a pod that checks a BackupStore, by pod name.
     start_errors: tokio::sync::Mutex<BTreeMap<String, String>>,
-    /// When each store's Secret was last read and its resource version, by the Secret's name.
-    secret_versions: tokio::sync::Mutex<BTreeMap<String, (Instant, Option<String>)>>,
+    inputs: tokio::sync::Mutex<StoreInputs>,
+    archiver_starts: tokio::sync::Mutex<StartAttempts>,
 }
 
 impl<A> StoreController<A> {
@@ -267,40 +270,65 @@ impl<A> StoreController<A> {
         Self {
             operator,
             start_errors: tokio::sync::Mutex::default(),
-            secret_versions: tokio::sync::Mutex::default(),
+            inputs: tokio::sync::Mutex::default(),
+            archiver_starts: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Returns the resource version of a store's Secret, or `None` if it does not exist. Reads it
-    /// once per probe interval, because the operator does not watch unlabeled Secrets.
-    async fn secret_version(&self, namespace: &str, name: &str) -> kube::Result<Option<String>> {
-        let mut known = self.secret_versions.lock().await;
-        known.retain(|_, (read_at, _)| read_at.elapsed() < job::PROBE_INTERVAL);
-        if let Some((_, version)) = known.get(name) {
-            return Ok(version.clone());
+    /// Starts and stops log archivers. A failed archiver does not block the others. Its Databases
+    /// report a lagging log archive.
+    async fn apply_to_archivers(
+        &self,
+        actions: Vec<BackupAction>,
+        namespace: &str,
+    ) -> FailedActions {
+        let mut attempts = self.archiver_starts.lock().await;
+        let (mut earlier, mut failed) = (std::mem::take(&mut *attempts), FailedActions::default());
+        for action in actions {
+            let attempt = async {
+                let Err(error) = apply_action(&self.operator, &action).await else {
+                    return WriteOutcome::Accepted;
+                };
+                tracing::warn!(
+                    error = describe(&*error),
+                    "failed to reconcile a log archiver"
+                );
+                WriteOutcome::of_error(&*error)
+            };
+            let outcome = if let BackupAction::StartMover(mover) = &action {
+                let pod = self.operator.caches.movers.get(&Key {
+                    namespace: namespace.to_owned(),
+                    name: mover.name.clone(),
+                });
+                let start = (mover.job.clone(), pod.and_then(|it| it.uid()));
+                attempts.run(&mut earlier, start, attempt).await
+            } else {
+                attempt.await
+            };
+            failed.add_outcome(action, outcome);
         }
-        let secrets: Api<Secret> = Api::namespaced(self.operator.client.clone(), namespace);
-        let version = secrets.get_opt(name).await?;
-        let version = version.and_then(|it| it.metadata.resource_version);
-        known.insert(name.to_owned(), (Instant::now(), version.clone()));
-        Ok(version)
+        failed
     }
 
     /// Reconciles the pod that checks access to each BackupStore, and removes those pods from
     /// `pods`.
-    async fn probe(&self, pods: &mut Vec<Shared<Pod>>, facts: &OperatorFacts) {
+    async fn probe(
+        &self,
+        pods: &mut Vec<Shared<Pod>>,
+        inputs: &StoreInputs,
+        facts: &OperatorFacts,
+    ) {
         let mut start_errors = self.start_errors.lock().await;
         let before = std::mem::take(&mut *start_errors);
         for store in shared(self.operator.caches.stores.all()) {
             let name = names::probe(&store.name_any());
             let pod = pods.extract_if(.., |pod| pod.name_any() == name).next();
-            let secret = self.secret_version(&facts.namespace, &store.spec.secret_ref.name);
-            // An unreadable Secret replaces the monitor, and the next probe reports the error.
-            let secret_version = secret.await.unwrap_or_default();
+            let inputs = inputs.of(&store);
             let observed = probes::Observed {
                 pod: pod.as_deref(),
                 start_error: before.get(&name).map(String::as_str),
-                secret_version: secret_version.as_deref(),
+                secret_version: inputs.and_then(|it| it.secret_version.as_deref()),
+                is_claim_exclusive: inputs.is_none_or(|it| it.is_claim_exclusive),
                 image: &facts.agent_image,
             };
             let mut outcome = WriteOutcome::default();
@@ -341,7 +369,11 @@ impl<A: Agents> Controller for StoreController<A> {
                 .await?;
             return Ok(None);
         }
-        self.probe(&mut pods, &facts).await;
+        let (mut inputs, stores) = (self.inputs.lock().await, shared(caches.stores.all()));
+        inputs
+            .refresh(&self.operator.client, &facts.namespace, &stores)
+            .await;
+        self.probe(&mut pods, &inputs, &facts).await;
         let mut databases = shared(caches.databases.all());
         databases.retain(|database| {
             let image = || caches.image(database.status.as_ref()?.image.as_ref()?);
@@ -374,20 +406,13 @@ impl<A: Agents> Controller for StoreController<A> {
             let (namespace, name) = (namespace.to_owned(), name.to_owned());
             shared(caches.pods.group(&Key { namespace, name }))
         };
+        archiver::follow_secrets(&mut desired, &pods, |store| {
+            inputs.of(store)?.secret_version.as_deref()
+        });
         archiver::defer_replacement(&mut desired, &pods, members_of, now);
         archiver::keep_during_cascade(&mut desired, &pods, &databases, &namespaces, now);
-        let mut failed = FailedActions::default();
-        for act in archiver::plan_actions(desired, &pods) {
-            // A failed archiver does not block the others. Its Databases report a lagging log
-            // archive.
-            if let Err(error) = apply_action(&self.operator, &act).await {
-                tracing::warn!(
-                    error = describe(&*error),
-                    "failed to reconcile a log archiver"
-                );
-                failed.add(&act, &error);
-            }
-        }
+        let actions = archiver::plan_actions(desired, &pods);
+        let failed = self.apply_to_archivers(actions, &facts.namespace).await;
         failed.report_archivers(&self.operator).await?;
         Ok(Some(POLL_INTERVAL))
     }

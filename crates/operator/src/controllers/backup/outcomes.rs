@@ -29,8 +29,14 @@ pub(crate) struct FailedActions(Vec<(BackupAction, WriteOutcome)>);
 impl FailedActions {
     /// Adds a failed action.
     pub(crate) fn add(&mut self, action: &BackupAction, error: &anyhow::Error) {
-        self.0
-            .push((action.clone(), WriteOutcome::of_error(&**error)));
+        self.add_outcome(action.clone(), WriteOutcome::of_error(&**error));
+    }
+
+    /// Adds an action unless it has succeeded.
+    pub(crate) fn add_outcome(&mut self, action: BackupAction, outcome: WriteOutcome) {
+        if !matches!(outcome, WriteOutcome::Accepted) {
+            self.0.push((action, outcome));
+        }
     }
 
     /// Removes the failed API writes that `matches` selects and returns their combined outcome.
