@@ -522,7 +522,7 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     watch_kind(client, scope, managed, &caches.policies, databases_only());
 }
 
-/// Watches the DatabaseQuotas, whose status changes with the usage of their namespace.
+/// Watches the quotas, whose status changes with the usage of their namespace.
 fn watch_quotas(client: &Client, scope: &str, caches: &Caches, queues: &Queues) {
     let (queues, databases) = (queues.clone(), Arc::clone(&caches.databases));
     let on_change = move |quota: Key| {

@@ -1,4 +1,4 @@
-//! Backoff for log archivers that do not start, for example because of a ResourceQuota.
+//! Backoff for log archivers that do not start, for example because of a resource quota.
 //!
 //! Each attempt issues a certificate for every Database of the archiver and writes to the API.
 
