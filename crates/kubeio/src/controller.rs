@@ -11,11 +11,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::cache::Key;
-use crate::errors::describe;
+use crate::errors::{api_status, describe};
 use crate::queue::Queue;
 
 /// Timeout of one reconcile. The object is then retried later.
 pub const RECONCILE_TIMEOUT: Duration = Duration::from_mins(2);
+const CONFLICT_DELAY: Duration = Duration::from_secs(1);
 
 /// Reconciles objects of one kind towards their desired state.
 pub trait Controller: Send + Sync + 'static {
@@ -31,7 +32,8 @@ pub trait Controller: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Any error is logged, and the object is retried with exponential backoff.
+    /// Any error is logged, and the object is retried with exponential backoff, or soon after a
+    /// conflict with another writer.
     fn reconcile(
         &self,
         key: &Key,
@@ -88,9 +90,11 @@ pub async fn run<C: Controller>(
                     is_ok: result.is_ok(),
                     duration: start.elapsed(),
                 });
-                let result = result.map_err(|error| {
+                let result = result.or_else(|error| {
+                    let retry = retry_delay(&error);
                     let error = describe(&error);
                     tracing::info!(controller = C::NAME, %key, error, "reconcile failed; retrying");
+                    retry.map(Some).ok_or(())
                 });
                 queue.done(&key, result);
                 drop(worker);
@@ -100,6 +104,16 @@ pub async fn run<C: Controller>(
         // stays in the queue, where an urgent key can pass it.
         tokio::task::yield_now().await;
     }
+}
+
+/// Returns the fixed delay after a write that lost against another writer. Exponential backoff
+/// would stall an object for a minute after a burst of edits.
+fn retry_delay(error: &ReconcileError) -> Option<Duration> {
+    let ReconcileError::Failed(error) = error else {
+        return None;
+    };
+    let status = api_status(&**error)?;
+    (status.reason == "Conflict").then_some(CONFLICT_DELAY)
 }
 
 /// Reconciles one key, until the timeout or the end of the leadership `epoch`.
@@ -221,6 +235,39 @@ mod tests {
         fixture.epoch.send_replace(Some(7));
         let seen = fixture.seen_after(Duration::from_mins(5)).await;
         assert_eq!(seen, vec![("a".to_owned(), 7), ("b".to_owned(), 7)]);
+    }
+
+    /// Counts its reconciles, which all fail with a conflict.
+    struct Conflicting(Arc<Mutex<u32>>);
+
+    impl Controller for Conflicting {
+        const NAME: &'static str = "conflicting";
+        const LEADER_ONLY: bool = false;
+        type Error = Box<kube::Error>;
+
+        async fn reconcile(&self, _: &Key, _: u64) -> Result<Option<Duration>, Self::Error> {
+            *self.0.lock().unwrap() += 1;
+            let status = serde_json::json!({"code": 409, "reason": "Conflict"});
+            Err(Box::new(kube::Error::Api(
+                serde_json::from_value(status).unwrap(),
+            )))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn conflicts_do_not_increase_the_retry_delay() {
+        let (count, queue) = (Arc::default(), Arc::new(Queue::new(|_| Priority::Normal)));
+        let (controller, epoch) = (Conflicting(Arc::clone(&count)), watch::Sender::new(None));
+        tokio::spawn(run(
+            controller,
+            1,
+            Arc::clone(&queue),
+            epoch.subscribe(),
+            |_| {},
+        ));
+        queue.enqueue(&key("a"));
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        assert!((50..=61).contains(&*count.lock().unwrap()));
     }
 
     #[tokio::test(start_paused = true)]

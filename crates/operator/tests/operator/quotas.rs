@@ -103,6 +103,14 @@ async fn databases_that_are_over_quota_or_stopped_are_not_polled() {
         let delay = Box::pin(reconcile(&world.operator, &key, world.epoch)).await;
         assert!(delay.unwrap().unwrap().as_secs() >= 60, "{name}");
     }
+    // A rejected edit must be judged again soon, because the quota may be raised.
+    limit(&world, &json!({"members": 3, "storage": "3Gi"}));
+    world.edit(|it| it.spec.storage = from(json!({"size": "5Gi"})));
+    world.steps(3).await;
+    assert_eq!(world.condition(NAME, "Ready").1, "QuotaExceeded");
+    let key = Key::of(&world.database());
+    let delay = Box::pin(reconcile(&world.operator, &key, world.epoch)).await;
+    assert!(delay.unwrap().unwrap().as_secs() <= 5);
 }
 
 /// Reconciles the quota. Returns its status and the number of API requests made.

@@ -12,7 +12,7 @@ use backlot_api::Database;
 use backlot_api::Reason;
 use backlot_core::database::status;
 use backlot_core::health::{self, Source};
-use backlot_core::lifecycle::{stopping, validate};
+use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::Snapshot;
 use backlot_core::planning::plan::{Activity, ActivityKind, Plan, Write, working};
 use backlot_kubeio::cache::Key;
@@ -112,7 +112,7 @@ pub async fn reconcile<A: Agents>(
     let is_settled = plan.activities.iter().all(is_paused)
         && plan.writes.is_empty()
         && plan.operations.is_empty()
-        && (is_ready(&snapshot.database) || stopping::is_stopped(&snapshot.database))
+        && is_ready_or_stopped(&snapshot.database)
         && !is_deferred;
     // Write the status.
     let recorded = Box::pin(record_or_report(
@@ -224,9 +224,11 @@ pub(crate) fn waits_for_quota(database: &Database) -> bool {
     })
 }
 
-fn is_ready(database: &Database) -> bool {
+/// Whether the Database is in the state that its spec requests. A rejected spec is neither.
+fn is_ready_or_stopped(database: &Database) -> bool {
     let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
-    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    conditions
+        .any(|it| it.type_ == "Ready" && (it.status == "True" || it.reason == Reason::Stopped))
 }
 
 /// The result of planning in one reconcile.
