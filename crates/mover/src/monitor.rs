@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
-use std::thread::sleep;
+use std::sync::mpsc;
+use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use backlot_api::job::PROBE_INTERVAL;
 use jiff::Timestamp;
 use pariter::IteratorExt as _;
@@ -55,10 +56,11 @@ pub fn list_until_loss(open: impl Fn() -> Result<Store>) -> Result<std::convert:
     let mut inventory = Inventory::default();
     loop {
         let started = Instant::now();
-        inventory.update(&open()?)?;
-        let took = started.elapsed();
-        ensure!(took < LISTING_TIMEOUT, "listing the store took {took:?}");
-        sleep(LISTING_INTERVAL.saturating_sub(took));
+        let (store, (sender, result)) = (open()?, mpsc::channel());
+        spawn(move || drop(sender.send(inventory.update(&store).map(|()| inventory))));
+        let listed = result.recv_timeout(LISTING_TIMEOUT);
+        inventory = listed.context("the store could not be listed in ten minutes")??;
+        sleep(LISTING_INTERVAL.saturating_sub(started.elapsed()));
     }
 }
 

@@ -7,6 +7,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use backlot_api::Reason;
+use backlot_api::backup_store::BackupStoreStatus;
 use backlot_api::job::{Outcome, PROBE_INTERVAL, Task};
 use backlot_api::{BackupStore, Shared};
 use jiff::Timestamp;
@@ -33,20 +34,39 @@ pub struct Observed<'a> {
     /// Resource version of the store's Secret. The monitor cannot check the password, so a change
     /// replaces it, and the checks that need the password run again.
     pub secret_version: Option<&'a str>,
-    /// Whether the store's claim must not be mounted permanently. See [`blocks_claim`].
-    pub is_claim_exclusive: bool,
+    /// Whether several pods can use the store at the same time.
+    pub sharing: Sharing,
     /// The image of the pod.
     pub image: &'a str,
 }
 
-/// Whether a monitor would block the deletion of a store's claim, or keep other pods from mounting
-/// it. `volume` is the claim's volume.
-pub fn blocks_claim(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> bool {
-    let modes = claim.spec.as_ref().and_then(|it| it.access_modes.as_ref());
-    let has_mode = |mode: &str| modes.into_iter().flatten().any(|it| it == mode);
-    let is_on_one_node = volume.and_then(volume_locality::selectors).is_some();
-    let is_shared = has_mode("ReadWriteMany") || has_mode("ReadWriteOnce") && is_on_one_node;
-    !is_shared || claim.metadata.deletion_timestamp.is_some()
+/// Whether several pods can use a store at the same time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sharing {
+    /// They can, as with every object store.
+    #[default]
+    Shared,
+    /// A monitor could block the deletion of the claim, or keep pods on other nodes from mounting it.
+    Uncertain,
+    /// The claim is `ReadWriteOncePod`, so a log archiver would block all backups and restores.
+    Impossible,
+}
+
+impl Sharing {
+    /// Classifies a store's claim. `volume` is the claim's volume.
+    pub fn of(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> Self {
+        let modes = claim.spec.as_ref().and_then(|it| it.access_modes.as_ref());
+        let has_mode = |mode: &str| modes.into_iter().flatten().any(|it| it == mode);
+        let is_on_one_node = volume.and_then(volume_locality::selectors).is_some();
+        let is_shared = has_mode("ReadWriteMany") || has_mode("ReadWriteOnce") && is_on_one_node;
+        if has_mode("ReadWriteOncePod") {
+            Self::Impossible
+        } else if is_shared && claim.metadata.deletion_timestamp.is_none() {
+            Self::Shared
+        } else {
+            Self::Uncertain
+        }
+    }
 }
 
 /// Returns the time since which a monitor has been watching the objects of all backups in `store`.
@@ -112,13 +132,23 @@ pub fn plan_actions(
     );
     let ready = find(&status.conditions, "Ready").filter(|it| it.observed_generation == generation);
     let stop = || Vec::from_iter(pod.map(|pod| BackupAction::StopMover(Box::new(pod.clone()))));
+    if observed.sharing == Sharing::Impossible {
+        let why = "spec.claimName: the claim is ReadWriteOncePod, but backups, restores and log \
+                   archiving mount it at the same time. Use a ReadWriteMany claim";
+        let condition = ("Ready", false, Reason::StoreFailed, why);
+        set_condition(&mut status.conditions, condition, generation, now);
+        return update_status(store, status)
+            .into_iter()
+            .chain(stop())
+            .collect();
+    }
     if ready.is_some_and(|it| it.status == "True") {
         let probed = status.last_probe_time.as_ref();
         let is_recent = probed.is_some_and(|it| now < it.0 + PROBE_INTERVAL);
         let monitor = monitor(store, observed);
         match pod {
-            _ if observed.is_claim_exclusive && is_recent => return stop(),
-            _ if observed.is_claim_exclusive => {}
+            _ if observed.sharing == Sharing::Uncertain && is_recent => return stop(),
+            _ if observed.sharing == Sharing::Uncertain => {}
             Some(pod) if mover::job_of(pod) == Some(&monitor.job) => {
                 if is_recent && mover::is_pending(pod) {
                     return vec![BackupAction::StartMover(Box::new(monitor))];
@@ -147,7 +177,7 @@ pub fn plan_actions(
         work: Work::Task(Task::Probe),
     }))];
     let unstarted = JobState::Waiting(start_error.map(str::to_owned));
-    let (condition, mut actions) = match pod
+    let (condition, actions) = match pod
         .map_or(unstarted, |pod| mover::of_pod(pod, now, start_error))
     {
         JobState::Ended(Outcome::Failed(why), at) if seconds_between(at, now) < RETRY_SECONDS => {
@@ -175,10 +205,16 @@ pub fn plan_actions(
         generation,
         now,
     );
-    if store.status.as_ref() != Some(&status) {
-        let mut updated = BackupStore::clone(store);
+    update_status(store, status)
+        .into_iter()
+        .chain(actions)
+        .collect()
+}
+
+fn update_status(store: &BackupStore, status: BackupStoreStatus) -> Option<BackupAction> {
+    (store.status.as_ref() != Some(&status)).then(|| {
+        let mut updated = store.clone();
         updated.status = Some(status);
-        actions.insert(0, BackupAction::UpdateStoreStatus(Box::new(updated)));
-    }
-    actions
+        BackupAction::UpdateStoreStatus(Box::new(updated))
+    })
 }

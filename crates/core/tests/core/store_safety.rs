@@ -4,6 +4,7 @@ use backlot_api::Reason;
 use backlot_api::job::Task;
 use backlot_api::{Shared, labels};
 use backlot_core::backup::mover::{Mover, Work};
+use backlot_core::backup::probes::Sharing;
 use backlot_core::backup::{BackupAction, archiver, mover_pod, probes};
 use backlot_core::database::{reconcile, status};
 use backlot_core::lifecycle::validate;
@@ -329,7 +330,7 @@ fn a_ready_store_is_probed_again_and_its_failure_ends_protection() {
         let observed = probes::Observed {
             pod,
             secret_version: Some("1"),
-            is_claim_exclusive: true,
+            sharing: Sharing::Uncertain,
             ..Default::default()
         };
         probes::plan_actions(&store, observed, now + SignedDuration::from_mins(minutes))
@@ -359,17 +360,31 @@ fn only_a_claim_that_other_pods_can_still_mount_is_monitored() {
     let node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
     let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [node]}]}});
     let local = read(json!({"spec": {"nodeAffinity": affinity}}));
-    for (mode, volume, deleted, is_blocked) in [
-        ("ReadWriteMany", None, None, false),
-        ("ReadWriteMany", None, Some("2027-01-01T00:00:00Z"), true),
-        ("ReadWriteOnce", Some(&local), None, false),
-        ("ReadWriteOnce", None, None, true),
-        ("ReadWriteOncePod", Some(&local), None, true),
+    let deleted = Some("2027-01-01T00:00:00Z");
+    for (mode, volume, deleted, sharing) in [
+        ("ReadWriteMany", None, None, Sharing::Shared),
+        ("ReadWriteMany", None, deleted, Sharing::Uncertain),
+        ("ReadWriteOnce", Some(&local), None, Sharing::Shared),
+        ("ReadWriteOnce", None, None, Sharing::Uncertain),
+        ("ReadWriteOncePod", Some(&local), None, Sharing::Impossible),
     ] {
         let metadata = json!({"deletionTimestamp": deleted});
         let claim = read(json!({"metadata": metadata, "spec": {"accessModes": [mode]}}));
-        assert_eq!(probes::blocks_claim(&claim, volume), is_blocked, "{mode}");
+        assert_eq!(Sharing::of(&claim, volume), sharing, "{mode}");
     }
+    let (fixture, sharing) = (protected(), Sharing::Impossible);
+    let observed = probes::Observed {
+        sharing,
+        ..Default::default()
+    };
+    let actions = probes::plan_actions(&fixture.stores[0], observed, fixture.now);
+    let [BackupAction::UpdateStoreStatus(store)] = &actions[..] else {
+        panic!("{actions:?}")
+    };
+    assert_eq!(
+        json!(store.status)["conditions"][0]["reason"],
+        "StoreFailed"
+    );
 }
 
 #[test]

@@ -328,7 +328,7 @@ impl<A> StoreController<A> {
                 pod: pod.as_deref(),
                 start_error: before.get(&name).map(String::as_str),
                 secret_version: inputs.and_then(|it| it.secret_version.as_deref()),
-                is_claim_exclusive: inputs.is_none_or(|it| it.is_claim_exclusive),
+                sharing: inputs.map_or(probes::Sharing::Uncertain, |it| it.sharing),
                 image: &facts.agent_image,
             };
             let mut outcome = WriteOutcome::default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use backlot_api::job::PROBE_INTERVAL;
 use backlot_api::{BackupStore, Shared};
-use backlot_core::backup::probes;
+use backlot_core::backup::probes::Sharing;
 use backlot_kubeio::errors::describe;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Secret};
 use kube::{Api, Client, ResourceExt as _};
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 pub(super) struct Inputs {
     /// Resource version of the Secret, if it exists.
     pub secret_version: Option<String>,
-    /// Whether a monitor must not mount the claim.
-    pub is_claim_exclusive: bool,
+    /// Whether several pods can use the store at the same time.
+    pub sharing: Sharing,
 }
 
 /// The last known inputs, by the name of the store.
@@ -53,7 +53,7 @@ impl StoreInputs {
             if is_current {
                 continue;
             }
-            match read(client, namespace, store).await {
+            match read(client, namespace, store, self.of(store)).await {
                 Ok(inputs) => {
                     let reading = Reading {
                         time: Instant::now(),
@@ -72,27 +72,35 @@ impl StoreInputs {
     }
 }
 
-async fn read(client: &Client, namespace: &str, store: &BackupStore) -> kube::Result<Inputs> {
+async fn read(
+    client: &Client,
+    namespace: &str,
+    store: &BackupStore,
+    earlier: Option<&Inputs>,
+) -> kube::Result<Inputs> {
     let secrets = Api::<Secret>::namespaced(client.clone(), namespace);
     let secret = secrets.get_opt(&store.spec.secret_ref.name).await?;
-    let is_claim_exclusive = match &store.spec.claim_name {
-        // If the claim cannot be read, short-lived probes are the safe choice.
-        Some(name) => blocks_claim(client, namespace, name).await.unwrap_or(true),
-        None => false,
+    let sharing = match &store.spec.claim_name {
+        // An unreadable claim must not hide a change of the Secret.
+        Some(name) => (sharing(client, namespace, name).await)
+            .unwrap_or(earlier.map_or(Sharing::Uncertain, |it| it.sharing)),
+        None => Sharing::Shared,
     };
     Ok(Inputs {
         secret_version: secret.and_then(|it| it.metadata.resource_version),
-        is_claim_exclusive,
+        sharing,
     })
 }
 
-async fn blocks_claim(client: &Client, namespace: &str, name: &str) -> kube::Result<bool> {
+async fn sharing(client: &Client, namespace: &str, name: &str) -> kube::Result<Sharing> {
     let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
-    let claim = claims.get(name).await?;
+    let Some(claim) = claims.get_opt(name).await? else {
+        return Ok(Sharing::Uncertain);
+    };
     let volumes = Api::<PersistentVolume>::all(client.clone());
     let volume = match claim.spec.as_ref().and_then(|it| it.volume_name.as_ref()) {
         Some(name) => volumes.get_opt(name).await?,
         None => None,
     };
-    Ok(probes::blocks_claim(&claim, volume.as_ref()))
+    Ok(Sharing::of(&claim, volume.as_ref()))
 }
