@@ -21,7 +21,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 5120)]
     size: u32,
     /// Number of times that each step is measured.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
 }
 
