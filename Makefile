@@ -20,7 +20,7 @@ preflight: ## Check the prerequisites, and list what `demo` installs and changes
 demo: preflight ## Watch one operator run two database types; needs root, or CLUSTER=kind, or CLUSTER=current REGISTRY=...
 	$(XTASK) demo $(TYPE_OPTIONS)
 
-demo-fleet: ## Demonstrate a hub with two clusters: fleet view, web UI, rollout, mirrors, site outage and switchovers
+demo-fleet: ## Demonstrate a hub with two clusters: fleet view, console, rollout, mirrors, site outage and switchovers
 	@CLUSTER=local dev/preflight rust cluster images tests
 	cargo xtask demo-fleet
 

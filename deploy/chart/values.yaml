@@ -177,11 +177,35 @@ alerts:
   # Labels of the PrometheusRule. They must match the `ruleSelector` of your Prometheus.
   labels: {}
 
+# A console that runs in this cluster, for users who sign in with a token or through an OIDC proxy.
+# `kubectl backlot ui` shows the same pages, and works without it.
+console:
+  # Installs the console.
+  enabled: false
+  # The HTTPS Service `backlot-console`. Also accepts a `nodePort`.
+  service:
+    # Type of the Service.
+    type: ClusterIP
+    # Annotations of the Service.
+    annotations: {}
+  # Name of a TLS Secret with the console's certificate. By default, it is self-signed.
+  tlsSecretName: ""
+  # HTTP URL of the Prometheus server that scrapes the members. Without it, graphs show live values.
+  prometheusUrl: ""
+  # Compute resources of the console.
+  resources:
+    # Resource requests.
+    requests: {cpu: 10m, memory: 32Mi}
+    # Resource limits.
+    limits: {memory: 256Mi}
+
 # The hub manages Databases across Kubernetes clusters, which are called sites. It provides the
-# fleet view, rollouts, cross-cluster links and the web UI.
+# fleet view, rollouts, cross-cluster links and a console for all sites.
 hub:
   # Installs the hub. Enable it in one cluster of the fleet.
   enabled: false
+  # Number of replicas. One is active, and another takes over if it fails.
+  replicas: 2
   # Namespace of the hub. Users who can write Secrets or pods there gain all of the hub's
   # permissions. It must contain the `imagePullSecrets`.
   namespace: backlot-hub
@@ -190,9 +214,18 @@ hub:
   # Registers the hub's own cluster as a site with this name. `site.access` must be `View` or
   # `Edit`.
   localSite: ""
-  # The HTTPS Service `backlot-page` for the web UI. Also accepts a `nodePort`.
-  page:
-    # Serves the web UI.
+  # Namespaces in which the sites run the operator. The hub uses them to detect an operator that is
+  # down. Defaults to the namespace of this release.
+  operatorNamespaces: []
+  # The source of the graphs in the hub's console.
+  prometheus:
+    # HTTP URL of a Prometheus API with the metrics of all sites.
+    url: ""
+    # The label that contains the name of the site.
+    siteLabel: cluster
+  # The HTTPS Service `backlot-console`. Also accepts a `nodePort`.
+  console:
+    # Serves the console.
     enabled: true
     # Type of the Service.
     type: ClusterIP
@@ -227,7 +260,7 @@ hub:
 
 # Access that this cluster grants to a hub. It applies to Databases in all namespaces.
 site:
-  # Access level: `None`, `View` or `Edit`. Rollouts and changes in the web UI require `Edit`.
+  # Access level: `None`, `View` or `Edit`. Rollouts and changes in the console require `Edit`.
   access: None
   # User names with which the hub authenticates, in addition to the ServiceAccount `backlot-site`.
   users: []
@@ -262,8 +295,23 @@ nodeSelector: {}
 # Tolerations for the operator, hub and site pods. For all pods, use `podDefaults`.
 tolerations: []
 
+# Size presets of the classes that have no `presets` of their own. The first is the default.
+defaultPresets:
+  - name: small
+    description: For development and light use.
+    resources: {requests: {cpu: 250m}, limits: {memory: 2Gi}}
+    storageSize: 10Gi
+  - name: medium
+    description: For a typical production service.
+    resources: {requests: {cpu: "2"}, limits: {memory: 8Gi}}
+    storageSize: 100Gi
+  - name: large
+    description: For heavy use.
+    resources: {requests: {cpu: "8"}, limits: {memory: 32Gi}}
+    storageSize: 500Gi
+
 # DatabaseClasses to create, by name. Each value is a DatabaseClass spec with `versions` (a list of
-# `{version, image, deprecated, tier}`), and optionally `defaultVersion`, `imagePullSecrets` and
-# `settings`. New Databases use `defaultVersion`, or else the last version that is not deprecated.
-# `make push` sets this value in the published chart.
+# `{version, image, deprecated, tier}`), and optionally `defaultVersion`, `imagePullSecrets`, `presets`
+# and `settings`. New Databases use `defaultVersion`, or else the last version that is not
+# deprecated. `make push` sets this value in the published chart.
 classes: {}

@@ -1,4 +1,4 @@
-"""Generates the Helm, settings and metrics references, and the engine matrix.
+"""Generates the Helm, settings and metrics references, the engine matrix and the console's remedies.
 
 With UPDATE_GENERATED set, writes the files. Otherwise, fails if a file is stale.
 """
@@ -16,6 +16,19 @@ VALUES = "deploy/chart/values.yaml"
 ALERTS = "deploy/chart/alerts.yaml"
 METRICS = "docs/reference/metrics.yaml"
 NAMES = "docs/engines/names.yaml"
+# The troubleshooting pages about Databases and links. For a reason on several, the first one counts.
+REMEDY_PAGES = [
+    "database-unavailable.md",
+    "member-not-ready.md",
+    "volumes.md",
+    "spec-refused.md",
+    "change-stuck.md",
+    "backup-and-restore.md",
+    "tls-and-secrets.md",
+    "rejected-writes.md",
+    "external-access.md",
+    "replication.md",
+]
 
 UNITS = {
     "bytes": {"Gi": 2**30, "Mi": 2**20, "Ki": 2**10},
@@ -255,6 +268,22 @@ def with_matrix(path, engines, docs):
     return f"{before}{start}\n\n{matrix}\n\n{end}{after}"
 
 
+def remedies():
+    """Returns the action for each reason in the troubleshooting tables, as JSON for the console."""
+    found = {}
+    for name in REMEDY_PAGES:
+        for line in read(f"docs/troubleshooting/{name}").splitlines():
+            row = re.fullmatch(r"\| ((?:`[A-Z]\w+`(?:, )?)+) \|.*\| (.+) \|", line)
+            if row:
+                action = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", row[2]).replace("**", "")
+                for reason in re.findall(r"\w+", row[1]):
+                    found.setdefault(reason, {"action": action, "page": name})
+    # Only links have a remedy for this reason. A Database's message has a reason for each member.
+    del found["MembersNotReady"]
+    lines = [f"  {json.dumps(key)}: {json.dumps(found[key])}" for key in sorted(found)]
+    return "{\n" + ",\n".join(lines) + "\n}\n"
+
+
 def main():
     engines = load_engines()
     reference = Path("docs/reference")
@@ -263,6 +292,7 @@ def main():
         Path("docs/index.md"): with_matrix("docs/index.md", engines, ""),
         reference / "helm-values.md": helm_page(),
         reference / "metrics.md": metrics_page(),
+        Path("crates/console/src/remedies.json"): remedies(),
     }
     for engine in engines:
         files[reference / f"settings/{engine['engine']}.md"] = settings_page(engine)

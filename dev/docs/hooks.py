@@ -31,6 +31,7 @@ NAVIGATION = {
     "How-to guides": [
         {
             "Databases": ["how-to/databases/create.md", "how-to/databases"],
+            "Console": ["how-to/console/open.md", "how-to/console/use.md", "how-to/console"],
             "Backup and restore": ["how-to/backup"],
             "Security": ["how-to/security"],
             "Networking": ["how-to/networking"],

@@ -74,6 +74,10 @@
     backlot_volume_size_bytes:
       labels: [volume]
       description: Capacity of the volume that the engine can use.
+    backlot_member_cpu_seconds_total:
+      description: CPU time that the member's container has used.
+    backlot_member_memory_working_set_bytes:
+      description: Memory that the member's container uses, without reclaimable page cache.
     backlot_member_blocked:
       description: 1 if the member is blocked. The Database's status shows the reason.
     backlot_verb_calls_total:

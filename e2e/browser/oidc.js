@@ -1,5 +1,5 @@
 // Tests OIDC sign-in. A mock provider authenticates every request as Ada in the group dba. The real
-// API server trusts the provider, and oauth2-proxy runs in front of the web UI with the options
+// API server trusts the provider, and oauth2-proxy runs in front of the console with the options
 // from docs/concepts/fleet.md.
 const assert = require('node:assert/strict');
 const {execFileSync, spawn} = require('node:child_process');
@@ -9,7 +9,7 @@ const {given, inBrowser, press, reads} = require('./person');
 
 const PROXY = '127.0.0.1:4180';
 // The host's address on its point-to-point link to the cluster.
-const machine = new URL(given.page).hostname.replace(/\d+$/, last => last - 1);
+const machine = new URL(given.console).hostname.replace(/\d+$/, last => last - 1);
 const [key, certificate] = ['key', 'crt'].map(ending => `${given.folder}/provider.${ending}`);
 
 async function startProvider() {
@@ -35,7 +35,7 @@ inBrowser(async open => {
   }]);
   const proxy = spawn(given.proxy, [
     '--provider=oidc', `--oidc-issuer-url=${url}`, '--client-id=backlot', '--client-secret=test', '--email-domain=*',
-    '--pass-authorization-header', '--skip-provider-button', `--upstream=${given.page}`, `--cookie-secret=${'0'.repeat(32)}`,
+    '--pass-authorization-header', '--skip-provider-button', `--upstream=${given.console}`, `--cookie-secret=${'0'.repeat(32)}`,
     `--http-address=${PROXY}`, `--redirect-url=http://${PROXY}/oauth2/callback`, `--provider-ca-file=${certificate}`,
     '--cookie-secure=false', '--ssl-upstream-insecure-skip-verify',
   ], {stdio: ['ignore', 'ignore', 'inherit']});
@@ -46,6 +46,7 @@ inBrowser(async open => {
       await page.waitForTimeout(2000);
     }
     assert.match(await page.getByRole('banner').innerText(), /ada@example.com/);
+    await press(page, 'link', 'Databases');
     await press(page, 'link', 'west/billing/ledger');
     await press(page, 'link', 'Edit');
     await press(page, 'button', 'Show plan');

@@ -19,8 +19,28 @@ pub const HUB: &str = "backlot-hub";
 pub const SYSTEM: &str = "backlot-system";
 /// The version of a class that [`Site::offer_patch`] adds.
 pub const PATCHED: &str = "patched";
-const PAGE_PORT: u16 = 30443;
+const CONSOLE_PORT: u16 = 30443;
 const DIAL_IN_PORT: u16 = 30444;
+
+/// Returns the ID of the process in one of the hub's pods on a local cluster.
+///
+/// # Errors
+///
+/// Fails if the pod has no running process.
+pub fn hub_process(pod: &Value) -> Result<String> {
+    let uid = pod["metadata"]["uid"]
+        .as_str()
+        .context("the pod has no UID")?;
+    let is_in_pod = |pid: &&str| {
+        std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|it| it.contains(uid))
+    };
+    let all = run("pgrep", ["-x", "backlot-hub"])?;
+    Ok(all
+        .lines()
+        .find(is_in_pod)
+        .context("the pod has no process")?
+        .to_owned())
+}
 
 /// A local cluster on which Backlot is installed.
 pub struct Site {
@@ -154,7 +174,7 @@ impl Site {
     pub fn become_hub(&self) -> Result<()> {
         let service = |port| json!({"enabled": true, "type": "NodePort", "nodePort": port});
         self.helm(&json!({
-            "hub": {"enabled": true, "localSite": self.name, "page": service(PAGE_PORT), "dialIn": service(DIAL_IN_PORT)},
+            "hub": {"enabled": true, "localSite": self.name, "console": service(CONSOLE_PORT), "dialIn": service(DIAL_IN_PORT)},
             "site": {"access": "Edit"},
         }))?;
         self.wait_for_site(self.name, "Connected")
@@ -210,14 +230,27 @@ impl Site {
         )
     }
 
-    /// Returns the URL at which the host reaches this hub's web UI.
+    /// Returns the pod of the hub's leading replica.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no existing pod holds the Lease.
+    pub fn leading_hub_pod(&self) -> Result<Value> {
+        let kubectl = self.kubectl(HUB);
+        let lease = kubectl.get("lease", HUB)?.unwrap_or_default();
+        let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
+        let (pod, _) = holder.rsplit_once('-').context("the hub has no leader")?;
+        kubectl.get("pod", pod)?.context("the leader's pod is gone")
+    }
+
+    /// Returns the URL at which the host reaches this hub's console.
     ///
     /// # Errors
     ///
     /// Fails if a command against the site fails or times out.
-    pub fn page(&self) -> Result<String> {
+    pub fn console(&self) -> Result<String> {
         Ok(format!(
-            "https://{}:{PAGE_PORT}",
+            "https://{}:{CONSOLE_PORT}",
             open_node_ports(&self.cluster)?
         ))
     }

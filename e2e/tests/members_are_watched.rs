@@ -12,7 +12,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::process::capture;
 use backlot_dev_cluster::{Layout, packages};
-use backlot_e2e::cluster::{Fixture, backlot, fixture, profiles};
+use backlot_e2e::browser::LocalConsole;
+use backlot_e2e::cluster::{Fixture, backlot, fixture, profiles, program};
 use backlot_e2e::database::Database;
 use backlot_e2e::faults::restart_by;
 use backlot_e2e::kubectl::{Kubectl, wait_for};
@@ -70,6 +71,7 @@ fn watch(fixture: &Fixture, profile: &Profile) -> Result<()> {
             members,
         )?;
     }
+    console_draws_every_panel(&prometheus, &name, profile)?;
     prometheus.has("ALERTS{alertstate='firing'}", 0)?;
     let member = database.members()?.pop().context("no members")?;
     for _ in 0..4 {
@@ -92,6 +94,58 @@ fn watch(fixture: &Fixture, profile: &Profile) -> Result<()> {
         profile.class,
         panels.len()
     );
+    Ok(())
+}
+
+/// Reads the data of the console's graphs, once from Prometheus and once from the agents.
+fn console_draws_every_panel(
+    prometheus: &Prometheus,
+    database: &str,
+    profile: &Profile,
+) -> Result<()> {
+    for (url, is_live) in [
+        ("http://127.0.0.1:9090", false),
+        ("http://127.0.0.1:9", true),
+    ] {
+        let mut backlot = within(&prometheus.network);
+        backlot
+            .arg(program("backlot")?)
+            .env("BACKLOT_PROMETHEUS", url);
+        let console = LocalConsole::start(&mut backlot)?;
+        let path = format!(
+            "{}/databases/local/{database}/metrics.json",
+            console.origin()
+        );
+        wait_for("a series for every member", Duration::from_mins(2), || {
+            let curl = [
+                "curl",
+                "--silent",
+                "--noproxy",
+                "*",
+                "--cookie",
+                "",
+                &console.sign_in,
+                &path,
+            ];
+            let data: Value =
+                serde_json::from_str(&capture(within(&prometheus.network).args(curl))?)?;
+            let charts = data["charts"].as_array().context("no charts")?;
+            let is_complete = |it: &Value| {
+                it["series"]
+                    .as_object()
+                    .is_some_and(|it| it.len() == profile.members as usize)
+            };
+            ensure!(
+                data["isLive"] == is_live && charts.iter().all(is_complete),
+                "{data}"
+            );
+            ensure!(
+                charts.len() == 3 + profile.capabilities.panels.len(),
+                "{data}"
+            );
+            Ok(Some(()))
+        })?;
+    }
     Ok(())
 }
 

@@ -1,10 +1,10 @@
-//! An operator upgrade restarts no member, manages existing members and can be rolled back.
+//! An operator upgrade under load restarts no member, interrupts no client, manages existing members and can be rolled back.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Fixture, fixture, profiles};
-use backlot_e2e::database::Database;
+use backlot_e2e::database::{Database, now_milliseconds};
 use backlot_e2e::kubectl::Kubectl;
 use serde_json::{Value, json};
 
@@ -27,12 +27,14 @@ fn another_build_of_the_operator_restarts_nothing() -> Result<()> {
 fn with_both(fixture: &Fixture, database: &Database, own: &str, other: &str) -> Result<()> {
     let (members, grown) = (database.profile.members, database.profile.grown);
     let before = pods(database)?;
-    run(other)?;
-    settle(database, members)?;
+    let mut last = under_load(database, 21, || {
+        run(other)?;
+        settle(database, members)
+    })?;
     ensure!(pods(database)? == before, "the other build changed a pod");
     database.edit(&json!({"members": grown}))?;
     database.wait_ready(grown)?;
-    database.write(21, 40)?;
+    database.write(last + 1, last + 20)?;
     let images = agent_images(fixture)?;
     ensure!(
         images.contains(&own.to_owned()) && images.contains(&other.to_owned()),
@@ -43,10 +45,40 @@ fn with_both(fixture: &Fixture, database: &Database, own: &str, other: &str) -> 
         before.iter().all(|pod| mixed.contains(pod)),
         "growing changed a pod that was there"
     );
-    run(own)?;
-    settle(database, grown)?;
+    last = under_load(database, last + 21, || {
+        run(own)?;
+        settle(database, grown)
+    })?;
     ensure!(pods(database)? == mixed, "the rollback changed a pod");
-    database.verify(1, 40)
+    database.verify(1, last)
+}
+
+/// Runs `change` while a client writes records from `first` on, and returns the last record. Fails
+/// if the leader changes, or if writes pause for as long as an election takes.
+fn under_load(database: &Database, first: u32, change: impl FnOnce() -> Result<()>) -> Result<u32> {
+    const MAX_PAUSE_MILLISECONDS: u64 = 5000;
+    let leader = database.leader()?;
+    database.start_writing(first)?;
+    change()?;
+    let now = now_milliseconds()?;
+    let written = database.stop_writing()?;
+    let (_, last) = *written.last().context("nothing was written")?;
+    let times: Vec<_> = written.iter().map(|(time, _)| *time).chain([now]).collect();
+    let pause = times
+        .windows(2)
+        .map(|it| it[1].saturating_sub(it[0]))
+        .max()
+        .unwrap_or_default();
+    println!(
+        "{} writes, with at most {pause} ms between two",
+        written.len()
+    );
+    ensure!(
+        pause < MAX_PAUSE_MILLISECONDS,
+        "writes paused for {pause} ms"
+    );
+    ensure!(database.leader()? == leader, "the leader changed");
+    Ok(last)
 }
 
 /// Updates the operator's Deployment to `image` and waits for the rollout.

@@ -75,8 +75,8 @@ pub fn run(types: &Types) -> Result<()> {
     timeline.print();
     east.dba()?;
     println!(
-        "The page: {} (with a certificate of its own). To look around:",
-        east.page()?
+        "The console: {} (with a self-signed certificate). To look around:",
+        east.console()?
     );
     println!("  eval \"$(cargo xtask cluster env --name demo-east)\"");
     println!("  kubectl create token dba          # to sign in");

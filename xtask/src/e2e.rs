@@ -51,7 +51,7 @@ pub fn scope(scenario: &str) -> Scope {
         | "tutorial" => Once,
         "accounts_are_kept" => PerEngine(|it| it.grants.is_some()),
         "applications" => PerEngine(|it| it.script("applications/Containerfile").is_some()),
-        "backups_are_restored" | "company_policies" | "restores_switch_last" => {
+        "backups_are_restored" | "company_policies" | "console" | "restores_switch_last" => {
             PerEngine(|it| it.backup.is_some())
         }
         "certificates_come_from_cert_manager" => PerEngine(|it| it.capabilities.takes_issuers),

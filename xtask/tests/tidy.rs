@@ -31,9 +31,10 @@ mover: api standard
 reaper: api kubeio
 operator: api core kubeio standard
 conform: api core mover operator standard testkit
-preview: api core standard
-hub: api core kubeio preview standard
-cli: api core kubeio mover preview standard
+client: api core kubeio standard
+console: api client core kubeio standard
+hub: api client console core kubeio standard
+cli: api client console core kubeio mover standard
 image-tool: conform standard
 testkit: member standard
 scale-bench: api standard testkit

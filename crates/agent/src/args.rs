@@ -11,12 +11,13 @@ use backlot_standard::layout;
 use crate::paths::Paths;
 
 /// Usage text, printed after an argument error.
-pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | supervisor | inspect | probe | status | call VERB | version
+pub const USAGE: &str = "usage: backlot-agent install DIRECTORY | supervisor | inspect | probe | status | metrics | call VERB | version
   install DIRECTORY  copies this binary to DIRECTORY/backlot-agent
   supervisor         runs the supervisor, the first process of a member's container
   inspect            serves the image's manifest to the operator
   probe              exits with 0 if the agent's runtime responds
   status             prints the member's status and resource usage
+  metrics            prints the same, with the engine's key metrics
   call VERB [--changing] [--kill-after-ms N] [KEY=VALUE...]
                      runs the image's command /db/verbs/VERB once and prints its result; KEY is a
                      dotted path into the request, and VALUE is parsed as JSON or used as a string";
@@ -34,6 +35,8 @@ pub enum Command {
     Probe(Settings),
     /// Prints the member's status.
     Status(Settings),
+    /// Prints the member's status with the engine's key metrics.
+    Metrics(Settings),
     /// Copies the binary into a directory.
     Install(PathBuf),
     /// Runs one verb, then kills any processes that the verb left behind.
@@ -200,6 +203,7 @@ pub fn parse(mut arguments: impl Iterator<Item = OsString>) -> Result<Command, A
         "inspect" => Ok(Command::Inspect(settings(arguments)?)),
         "probe" => Ok(Command::Probe(settings(arguments)?)),
         "status" => Ok(Command::Status(settings(arguments)?)),
+        "metrics" => Ok(Command::Metrics(settings(arguments)?)),
         "install" => Ok(Command::Install(
             arguments
                 .next()

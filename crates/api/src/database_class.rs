@@ -6,6 +6,9 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::database::Resources;
+use crate::scalar::Scalar;
+
 /// The versions of a database type and their images.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
@@ -67,6 +70,36 @@ pub struct DatabaseClassSpec {
     /// the image's own rules apply.
     #[serde(default, skip_serializing_if = "SettingsPolicy::is_empty")]
     pub settings: SettingsPolicy,
+    /// Sizes that the console and `kubectl backlot create` offer for new Databases. The first is
+    /// the default. Their values are copied, so editing a preset changes no existing Database.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub presets: Vec<Preset>,
+}
+
+/// A named size for new Databases.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Preset {
+    /// Name of the preset, for example "small".
+    #[schemars(length(min = 1, max = 63))]
+    pub name: String,
+    /// What the preset is suitable for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 200))]
+    pub description: Option<String>,
+    /// Value of the Database's `spec.members`. Defaults to the default of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 999))]
+    pub members: Option<u32>,
+    /// Value of the Database's `spec.resources`.
+    #[serde(default)]
+    pub resources: Resources,
+    /// Value of the Database's `spec.storage.size`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::quantity")]
+    pub storage_size: Option<Scalar>,
 }
 
 /// How thoroughly an image has been tested.

@@ -97,7 +97,7 @@ pub enum Health {
     Unavailable,
     /// The hub cannot reach the Kubernetes cluster (site) in which the Database runs.
     Unreachable,
-    /// The operator has not observed the current spec, or the hub cannot parse the Database.
+    /// The operator is down or has not observed the current spec, or the Database cannot be parsed.
     #[default]
     Unknown,
     /// A member is unhealthy, or reconciliation is blocked.
@@ -153,7 +153,7 @@ pub enum Source {
 pub struct FleetSiteStatus {
     /// Whether the hub is connected and its list of the site's Databases is current.
     pub connected: bool,
-    /// Time at which `connected` last changed.
+    /// Time at which `connected` last changed, or the operator went down or came back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_transition_time: Option<Time>,
     /// Number of Databases at the site. Absent if the site has not been reachable since the hub
@@ -163,6 +163,20 @@ pub struct FleetSiteStatus {
     /// Why the site is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// Whether the site's operator is running.
+    pub operator: OperatorState,
+}
+
+/// Whether the operator of a Kubernetes cluster is running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum OperatorState {
+    /// At least one replica is ready.
+    Running,
+    /// No replica is ready, so the status of the Databases is not updated.
+    Down,
+    /// The cluster is unreachable, or the operator was not found in the expected namespaces.
+    #[default]
+    Unknown,
 }
 
 /// The site and month that a usage record covers.

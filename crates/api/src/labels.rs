@@ -94,7 +94,7 @@ pub const GATEWAY: &str = "backlot.dev/gateway";
 pub const SITE: &str = "backlot.dev/site";
 /// Annotation of a Database: the DatabaseRollout that last modified it.
 pub const ROLLOUT: &str = "backlot.dev/rollout";
-/// Annotation of a Database: the user who last modified it in the web UI.
+/// Annotation of a Database: the user who last modified it in the console.
 pub const EDITED_BY: &str = "backlot.dev/edited-by";
 /// Finalizer of a DatabaseLink or LocalDatabaseLink: blocks deletion until the linked databases
 /// have processed the removal.

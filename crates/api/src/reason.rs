@@ -547,6 +547,8 @@ pub enum Reason {
     Fenced,
     /// The hub cannot reach the Kubernetes cluster (site) in which the Database runs.
     SiteUnreachable,
+    /// No replica of the operator is ready, so the status of the Database is not updated.
+    OperatorDown,
     /// The operator of a site has not confirmed the current state of the link.
     WaitingForSite,
     /// No LinkGrant allows this link.

@@ -36,7 +36,7 @@ pub struct Arguments {
     #[arg(long)]
     cluster_uid: Option<String>,
     /// Namespace of the operator. Its pod defaults apply to the temporary pod that reads the retained volumes.
-    #[arg(long, default_value = "backlot-system")]
+    #[arg(long, default_value = backlot_client::operator::DEFAULT_NAMESPACE)]
     operator_namespace: String,
 }
 

@@ -45,7 +45,7 @@ pub struct QueryArguments {
     #[arg(long, short)]
     namespace: Option<String>,
     /// Namespace of the operator.
-    #[arg(long, default_value = "backlot-system")]
+    #[arg(long, default_value = backlot_client::operator::DEFAULT_NAMESPACE)]
     operator_namespace: String,
 }
 
@@ -62,10 +62,13 @@ pub async fn create(client: Client, arguments: BackupArguments) -> Result<()> {
             arguments.volume_snapshot_class,
         )
     };
-    let conditions = |it: DatabaseBackup| it.status.unwrap_or_default().conditions;
+    let state = |it: DatabaseBackup| {
+        let status = it.status.unwrap_or_default();
+        (status.conditions, status.progress)
+    };
     arguments
         .database_ref
-        .create_and_wait(&client, DatabaseBackup::new("", spec), conditions)
+        .create_and_wait(&client, DatabaseBackup::new("", spec), state)
         .await
 }
 

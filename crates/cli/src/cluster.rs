@@ -5,17 +5,20 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use backlot_api::{Database, labels};
+use backlot_api::Database;
+use backlot_api::progress::Progress;
+use backlot_client::members::selector;
 use clap::Args;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::{ListParams, PostParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
-use kube::{Api, Client, Config, Resource, ResourceExt as _};
+use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::kubectl::Kubectl;
+use crate::kubectl_flags::KubectlFlags;
+use crate::progress::ProgressPrinter;
 
 /// Interval between status polls.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,15 +41,14 @@ impl std::fmt::Display for PlanBlocked {
 impl std::error::Error for PlanBlocked {}
 
 /// Options shared by all commands that connect to Kubernetes.
-#[derive(Args, Debug)]
+#[derive(Args)]
 pub struct ClusterOptions {
-    /// The kubeconfig context to use. Defaults to the current context.
-    #[arg(long, global = true)]
-    context: Option<String>,
     /// Stop waiting after this long, e.g. 90s or 10m, and exit with code 3. The requested change
     /// continues in the cluster.
     #[arg(long, global = true)]
     timeout: Option<jiff::SignedDuration>,
+    #[command(flatten)]
+    pub flags: KubectlFlags,
 }
 
 /// The name and namespace of a Database.
@@ -81,8 +83,8 @@ impl ClusterOptions {
         work: impl FnOnce(Client, Kubectl) -> F,
     ) -> ExitCode {
         let timeout = self.take_timeout();
-        let context = self.context.clone();
-        let all = async { work(self.client().await?, Kubectl { context }).await };
+        let flags = self.flags.to_arguments();
+        let all = async { work(self.flags.client().await?, Kubectl { flags }).await };
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build();
         let done =
@@ -112,42 +114,22 @@ impl ClusterOptions {
             .take()
             .map_or(Duration::MAX, jiff::SignedDuration::unsigned_abs)
     }
-
-    async fn client(self) -> Result<Client> {
-        let options = KubeConfigOptions {
-            context: self.context,
-            ..KubeConfigOptions::default()
-        };
-        let config = match options.context {
-            Some(_) => Config::from_kubeconfig(&options).await?,
-            None => Config::infer().await?,
-        };
-        let proxy_url = proxy_url(options.context);
-        Ok(backlot_kubeio::proxy::configure(config, proxy_url.as_deref()).try_into()?)
-    }
-}
-
-/// The kubeconfig's `proxy-url` for a context, by default the current one.
-fn proxy_url(context: Option<String>) -> Option<String> {
-    let file = Kubeconfig::read().ok()?;
-    let name = context.or(file.current_context)?;
-    let context = file.contexts.into_iter().find(|it| it.name == name)?;
-    let name = context.context?.cluster;
-    let cluster = file.clusters.into_iter().find(|it| it.name == name)?;
-    cluster.cluster?.proxy_url
 }
 
 impl DatabaseRef {
+    /// Returns the Database's namespace.
+    pub fn namespace<'a>(&'a self, client: &'a Client) -> &'a str {
+        self.namespace
+            .as_deref()
+            .unwrap_or(client.default_namespace())
+    }
+
     /// Returns the API for kind `K` in the Database's namespace.
     pub fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(
         &self,
         client: &Client,
     ) -> Api<K> {
-        let namespace = self.namespace.as_deref();
-        Api::namespaced(
-            client.clone(),
-            namespace.unwrap_or(client.default_namespace()),
-        )
+        Api::namespaced(client.clone(), self.namespace(client))
     }
 
     /// Fetches the Database.
@@ -198,7 +180,7 @@ impl DatabaseRef {
         &self,
         client: &Client,
         mut object: K,
-        conditions: fn(K) -> Vec<Condition>,
+        state: fn(K) -> (Vec<Condition>, Option<Progress>),
     ) -> Result<()>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
@@ -217,12 +199,15 @@ impl DatabaseRef {
         println!("{}/{name} created", K::kind(&()).to_lowercase());
         let mut progress = ProgressPrinter::default();
         loop {
-            let conditions = conditions(api.get(&name).await?);
+            let (conditions, transfer) = state(api.get(&name).await?);
             if let Some(failed) = find(&conditions, "Failed").filter(|it| it.status == "True") {
                 bail!("{}", failed.message);
             }
             if let Some(complete) = find(&conditions, "Complete") {
-                progress.print(format!("{}: {}", complete.reason, complete.message));
+                progress.show(
+                    format!("{}: {}", complete.reason, complete.message),
+                    transfer,
+                );
                 if complete.status == "True" {
                     return Ok(());
                 }
@@ -232,30 +217,7 @@ impl DatabaseRef {
     }
 }
 
-/// Returns the label selector for the objects of a Database's cluster.
-pub fn selector(database: &Database) -> String {
-    let uid = database
-        .status
-        .as_ref()
-        .and_then(|it| it.cluster_uid.as_deref());
-    format!("{}={}", labels::CLUSTER_UID, uid.unwrap_or("none"))
-}
-
 /// Finds the condition of type `kind`.
 pub fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
     conditions.iter().find(|it| it.type_ == kind)
-}
-
-/// Prints progress lines, skipping consecutive duplicates.
-#[derive(Default)]
-pub struct ProgressPrinter(String);
-
-impl ProgressPrinter {
-    /// Prints `line` if it differs from the previous line.
-    pub fn print(&mut self, line: String) {
-        if line != self.0 {
-            println!("{line}");
-            self.0 = line;
-        }
-    }
 }

@@ -27,7 +27,7 @@ pub struct Arguments {
     #[command(flatten)]
     database_ref: DatabaseRef,
     /// Namespace of the operator. Its pod defaults apply to the pod that runs the database shell.
-    #[arg(long, default_value = "backlot-system")]
+    #[arg(long, default_value = backlot_client::operator::DEFAULT_NAMESPACE)]
     operator_namespace: String,
     /// Arguments to pass to the database shell, given after `--`.
     #[arg(last = true)]

@@ -1,14 +1,14 @@
 //! The `logs`, `events` and `top` commands, which cover all members of a Database.
 
 use anyhow::{Result, ensure};
+use backlot_client::events;
+use backlot_client::members::{self, Inspections, Query, selector};
 use backlot_core::model::quantity::format_approximate;
-use backlot_preview::Inspections;
 use clap::Args;
-use k8s_openapi::api::core::v1::{Event, Pod};
+use k8s_openapi::api::core::v1::Event;
 use kube::Client;
-use kube::api::ListParams;
 
-use crate::cluster::{DatabaseRef, selector};
+use crate::cluster::DatabaseRef;
 use crate::kubectl::Kubectl;
 use crate::table::{Output, table};
 
@@ -78,55 +78,12 @@ pub async fn events(
         output,
     }: ShowArguments,
 ) -> Result<()> {
-    let status = database_ref.get(&client).await?.status.unwrap_or_default();
-    let members: Vec<_> = status
-        .groups
-        .iter()
-        .flat_map(|group| &group.members)
-        .collect();
-    let mut events = database_ref
-        .api::<Event>(&client)
-        .list(&ListParams::default())
-        .await?
-        .items;
-    events.retain(|event| {
-        let object = &event.involved_object;
-        match object.kind.as_deref() {
-            Some("Database") => object.name.as_ref() == Some(&database_ref.database),
-            _ => {
-                event.type_.as_deref() == Some("Warning")
-                    && members
-                        .iter()
-                        .any(|it| Some(&it.name) == object.name.as_ref())
-            }
-        }
-    });
-    events.sort_by_key(time);
-    output.print(&events, |_| events_table(&events))
+    let all = events::list(&client, &database_ref.get(&client).await?).await?;
+    output.print(&all, |_| events_table(&all))
 }
 
-fn time(event: &Event) -> Option<jiff::Timestamp> {
-    let last = event.last_timestamp.as_ref().map(|it| it.0);
-    last.or(event.event_time.as_ref().map(|it| it.0))
-}
-
-fn events_table(events: &[Event]) -> String {
-    let row = |event: &Event| {
-        let time = time(event).map(|it| format!("{it:.0}"));
-        let (kind, about) = (event.type_.clone(), event.involved_object.name.clone());
-        [
-            time,
-            kind,
-            about,
-            event.reason.clone(),
-            event.message.clone(),
-        ]
-        .map(Option::unwrap_or_default)
-    };
-    table(
-        ["TIME", "TYPE", "OBJECT", "REASON", "MESSAGE"],
-        events.iter().map(row),
-    )
+fn events_table(all: &[Event]) -> String {
+    table(events::COLUMNS, all.iter().map(events::row))
 }
 
 /// Prints the current resource usage of each member.
@@ -136,16 +93,13 @@ fn events_table(events: &[Event]) -> String {
 /// Fails if no member responds or an API request fails.
 pub async fn top(
     client: Client,
-    kubectl: Kubectl,
     ShowArguments {
         database_ref,
         output,
     }: ShowArguments,
 ) -> Result<()> {
-    let pods = database_ref
-        .list_owned::<Pod>(&client, &database_ref.get(&client).await?)
-        .await?;
-    let members = kubectl.inspect(&pods).await;
+    let pods = members::list_pods(&client, &database_ref.get(&client).await?).await?;
+    let members = members::inspect(&client, &pods, Query::Status).await;
     ensure!(
         !members.is_empty(),
         "no member responded. Check that the pods are running and that you have pods/exec permission"

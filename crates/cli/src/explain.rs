@@ -1,16 +1,15 @@
 //! `backlot explain`: prints the settings that a DatabaseClass supports, from its image's manifest.
 
-use anyhow::{Context as _, Result, ensure};
-use backlot_api::{DatabaseClass, DatabaseImage, Shared};
-use backlot_core::class::image_name_of;
+use anyhow::{Result, ensure};
+use backlot_api::Shared;
+use backlot_client::class;
 use backlot_core::lifecycle::preview::point_of_no_return;
 use backlot_core::model::quantity::format_bytes;
 use backlot_standard::config::{Setting, SettingType};
 use backlot_standard::manifest::Manifest;
 use backlot_standard::pass_through::PassThrough;
 use clap::Args;
-use kube::api::ListParams;
-use kube::{Api, Client, ResourceExt};
+use kube::Client;
 use serde_json::json;
 
 use crate::table::{Output, display_value, table};
@@ -33,44 +32,8 @@ impl Class {
     /// Fails if the class or version is unknown, the image has not been inspected, or an API
     /// request fails.
     pub async fn manifest(&self, client: Client) -> Result<Shared<Manifest>> {
-        let classes = Api::<DatabaseClass>::all(client.clone())
-            .list(&ListParams::default())
-            .await?;
-        let class = classes
-            .iter()
-            .find(|it| it.name_any() == self.class)
-            .with_context(|| {
-                let names: Vec<_> = classes.iter().map(ResourceExt::name_any).collect();
-                format!(
-                    "DatabaseClass {} not found. Available classes: {}",
-                    self.class,
-                    names.join(", ")
-                )
-            })?;
-        let offered: Vec<_> = class.spec.versions.iter().map(|it| &*it.version).collect();
-        let version = self
-            .version
-            .as_deref()
-            .or(class.spec.default_version().map(|it| &*it.version));
-        let mut inspected = class.status.iter().flat_map(|status| &status.versions);
-        let image = inspected
-            .find(|it| Some(&*it.version) == version)
-            .and_then(image_name_of);
-        let image = image.with_context(|| {
-            let name = &self.class;
-            format!(
-                "version {} of DatabaseClass {name} is not offered, or its image has not been \
-                 inspected yet. Offered versions: {}. To see which are usable, run: \
-                 kubectl get databaseclass {name}",
-                version.unwrap_or("(default)"),
-                offered.join(", ")
-            )
-        })?;
-        Ok(Api::<DatabaseImage>::all(client)
-            .get(&image)
-            .await?
-            .spec
-            .manifest)
+        let class = class::Class::read(&client, &self.class, self.version.as_deref()).await?;
+        Ok(class.manifest)
     }
 }
 

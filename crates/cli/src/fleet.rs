@@ -16,8 +16,9 @@ use kube::{Api, Client, Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cluster::{POLL_INTERVAL, ProgressPrinter};
+use crate::cluster::POLL_INTERVAL;
 use crate::link;
+use crate::progress::ProgressPrinter;
 use crate::table::{Output, table};
 
 /// Arguments of `backlot fleet`.

@@ -11,7 +11,8 @@ use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::cluster::{DatabaseRef, POLL_INTERVAL, ProgressPrinter, find};
+use crate::cluster::{DatabaseRef, POLL_INTERVAL, find};
+use crate::progress::ProgressPrinter;
 
 /// Consecutive polls after which a started import counts as blocked. It recovers from a failover
 /// sooner.
@@ -176,7 +177,7 @@ impl Import<'_> {
                     import.blockers.join("\n- ")
                 );
             }
-            progress.print(summary);
+            progress.show(summary, import.progress);
             if is_done(&import) {
                 return Ok(());
             }

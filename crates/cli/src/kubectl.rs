@@ -2,23 +2,16 @@
 
 use std::io::ErrorKind;
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use backlot_preview::Inspections;
-use backlot_standard::layout::AGENT_BINARY;
-use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt as _;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// Timeout for querying a member. A member on a failed node never responds.
-const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Runs kubectl with the selected context.
-#[derive(Clone, Debug)]
+/// Runs kubectl against the selected cluster.
+#[derive(Clone)]
 pub struct Kubectl {
-    pub context: Option<String>,
+    /// kubectl's global flags, as given to this program.
+    pub flags: Vec<String>,
 }
 
 fn spawn_error(error: std::io::Error) -> anyhow::Error {
@@ -41,7 +34,7 @@ fn shorten_error(text: &str) -> &str {
 impl Kubectl {
     fn command(&self, namespace: Option<&str>, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
-        command.args(self.context.iter().flat_map(|it| ["--context", it]));
+        command.args(&self.flags);
         command.args(namespace.iter().flat_map(|it| ["--namespace", it]));
         command.args(arguments).kill_on_drop(true);
         command
@@ -91,26 +84,6 @@ impl Kubectl {
             arguments.first().unwrap_or(&"")
         );
         Ok(())
-    }
-
-    /// Queries the agent of each member, omitting members that do not respond. The result is empty
-    /// if the user lacks `exec` permission.
-    pub async fn inspect(&self, pods: &[Pod]) -> Inspections {
-        let inspect_pod = |pod: &Pod| {
-            let (name, namespace) = (pod.name_any(), pod.namespace());
-            async move {
-                let exec = ["exec", &name, "-c", "engine", "--", AGENT_BINARY, "status"];
-                let text = tokio::time::timeout(
-                    INSPECT_TIMEOUT,
-                    self.capture(namespace.as_deref(), &exec, ""),
-                )
-                .await;
-                let inspection = serde_json::from_str(&text.ok()?.ok()?).ok()?;
-                Some((name, inspection))
-            }
-        };
-        let inspections = futures::future::join_all(pods.iter().map(inspect_pod)).await;
-        inspections.into_iter().flatten().collect()
     }
 }
 

@@ -8,7 +8,8 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::cluster::{POLL_INTERVAL, ProgressPrinter};
+use crate::cluster::POLL_INTERVAL;
+use crate::progress::ProgressPrinter;
 use crate::table::{Output, table};
 
 /// Subcommands of `backlot fleet link`.

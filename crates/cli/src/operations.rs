@@ -14,7 +14,8 @@ use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::cluster::{DatabaseRef, POLL_INTERVAL, PlanBlocked, ProgressPrinter, find};
+use crate::cluster::{DatabaseRef, POLL_INTERVAL, PlanBlocked, find};
+use crate::progress::ProgressPrinter;
 
 /// Consecutive polls after which `wait` gives up on a Database that needs manual intervention. The
 /// condition may still clear by itself before then.
@@ -31,7 +32,7 @@ pub async fn operate(client: Client, database_ref: DatabaseRef, mut spec: Value)
     let operation = DatabaseOperation::new("", serde_json::from_value(spec)?);
     database_ref
         .create_and_wait(&client, operation, |it| {
-            it.status.unwrap_or_default().conditions
+            (it.status.unwrap_or_default().conditions, None)
         })
         .await
 }
@@ -126,7 +127,8 @@ pub async fn wait(client: Client, database_ref: DatabaseRef) -> Result<()> {
         let current = status.filter(|it| it.observed_generation == database.metadata.generation);
         if let Some((status, summary)) = current.and_then(|it| Some((it, it.summary.clone()?))) {
             let is_done = is_done(&database)?;
-            progress.print(summary);
+            let restore = status.backup.as_ref().and_then(|it| it.restore_progress);
+            progress.show(summary, restore);
             ensure!(stopped || !is_plan_blocked(&database, status), PlanBlocked);
             let obstacle = find(&status.conditions, "Degraded")
                 .filter(|it| it.status == "True" && has_reason(it, &NEEDS_INTERVENTION));

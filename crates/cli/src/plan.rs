@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::{Database, labels};
-use backlot_preview::{Report, plan};
+use backlot_client::members::{self, Query};
+use backlot_client::preview::{Report, plan};
 use clap::Args;
-use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
 use kube::api::{Patch, PatchParams};
-use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
 use crate::cluster::{DatabaseRef, without_kind};
 use crate::kubectl::Kubectl;
 use crate::operations::wait;
-use crate::report::text;
+use crate::plan_text::text;
 use crate::table::Output;
 
 /// Arguments of `backlot plan`.
@@ -66,7 +66,7 @@ pub async fn print(client: Client, kubectl: Kubectl, arguments: PlanArguments) -
             .await?,
         ],
     };
-    Box::pin(show(&client, &kubectl, databases, Some(arguments.output)))
+    Box::pin(show(&client, databases, Some(arguments.output)))
         .await
         .map(drop)
 }
@@ -80,7 +80,6 @@ pub async fn apply(client: Client, kubectl: Kubectl, arguments: ApplyArguments) 
     let (file, namespace) = (read(&arguments.filename)?, arguments.namespace.as_deref());
     let plans = Box::pin(show(
         &client,
-        &kubectl,
         dry_run_apply(&kubectl, namespace, &file).await?,
         None,
     ))
@@ -167,20 +166,20 @@ async fn dry_run_apply(
     Ok(serde_json::from_value(objects.into())?)
 }
 
-async fn show(
+/// Prints the plan for each Database, which must be passed as the API server would store it.
+///
+/// # Errors
+///
+/// Fails if a spec would be refused, or the cluster cannot be read.
+pub async fn show(
     client: &Client,
-    kubectl: &Kubectl,
     databases: Vec<Database>,
     output: Option<Output>,
 ) -> Result<Vec<Report>> {
     let mut plans = vec![];
     for database in databases {
-        let database_ref = DatabaseRef {
-            database: database.name_any(),
-            namespace: database.namespace(),
-        };
-        let pods = database_ref.list_owned::<Pod>(client, &database).await?;
-        let inspections = kubectl.inspect(&pods).await;
+        let pods = members::list_pods(client, &database).await?;
+        let inspections = members::inspect(client, &pods, Query::Status).await;
         plans.push(plan(client, database, pods, inspections).await?);
     }
     let all = |_| plans.iter().map(text).collect::<Vec<_>>().join("\n");

@@ -18,7 +18,15 @@ kubectl plugin `kubectl-backlot`, you can also run each command with `kubectl ba
 /// Renders one section for `command`, followed by the sections of its subcommands.
 fn sections(command: &Command, name: &str) -> String {
     // A fixed width keeps the output independent of the terminal.
-    let help = command.clone().term_width(100).render_help().to_string();
+    let mut fixed = command.clone().term_width(100);
+    // Only the long help lists kubectl's flags, which are the same for every command.
+    let is_root = !name.contains(' ');
+    let help = if is_root {
+        fixed.render_long_help()
+    } else {
+        fixed.render_help()
+    }
+    .to_string();
     let lines: Vec<&str> = help.trim_end().lines().map(str::trim_end).collect();
     let mut text = format!("\n## {name}\n\n```text\n{}\n```\n", lines.join("\n"));
     for subcommand in command.get_subcommands() {

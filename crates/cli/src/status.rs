@@ -3,21 +3,18 @@
 use std::fmt::Write as _;
 
 use anyhow::Result;
-use backlot_api::database::{GroupStatus, MemberRecord};
 use backlot_api::{Database, DatabaseOperation};
+use backlot_client::members::{self, Inspections, Member, Query};
 use backlot_core::model::quantity::format_bytes;
-use backlot_preview::Inspections;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::api::ListParams;
 use kube::{Client, ResourceExt as _};
 use serde::Serialize;
-use serde_json::json;
 
 use crate::cluster::find;
 use crate::diagnostics::ShowArguments;
-use crate::kubectl::Kubectl;
-use crate::table::{display_value, table};
+use crate::table::table;
 
 /// The data that `backlot status` displays.
 #[derive(Serialize)]
@@ -39,14 +36,13 @@ struct Overview {
 /// Fails if an API request fails.
 pub async fn print(
     client: Client,
-    kubectl: Kubectl,
     ShowArguments {
         database_ref,
         output,
     }: ShowArguments,
 ) -> Result<()> {
     let database = database_ref.get(&client).await?;
-    let pods = database_ref.list_owned(&client, &database).await?;
+    let pods = members::list_pods(&client, &database).await?;
     let mut operations = database_ref
         .api::<DatabaseOperation>(&client)
         .list(&ListParams::default())
@@ -54,7 +50,7 @@ pub async fn print(
         .items;
     operations.retain(|it| it.spec.database_name == database_ref.database && !it.is_over());
     let overview = Overview {
-        members: kubectl.inspect(&pods).await,
+        members: members::inspect(&client, &pods, Query::Status).await,
         claims: database_ref.list_owned(&client, &database).await?,
         database,
         operations,
@@ -89,11 +85,8 @@ fn text(overview: &Overview, wide: bool) -> String {
     if let Some(address) = &status.external_address {
         let _ = writeln!(text, "External address: {address}");
     }
-    let rows = status.groups.iter().flat_map(|group| {
-        let members = group.members.iter().enumerate();
-        members
-            .map(|(index, member)| row(overview, group, member, index == 0, status.leader.as_ref()))
-    });
+    let members = members::of(database, &overview.pods, &overview.members);
+    let rows = members.iter().map(|it| row(it, &overview.claims));
     let wide_only = |head| if wide { head } else { "" };
     let head = [
         "COMPONENT",
@@ -164,80 +157,39 @@ fn conditions(all: &[Condition]) -> String {
     table(["CONDITION", "STATUS", "SINCE", "MESSAGE"], rows)
 }
 
-/// Returns how far a member lags behind the leader, in the engine's own unit. Each position comes
-/// from that member's latest poll.
-fn replication_lag(members: &Inspections, name: &str, leader: &str) -> Option<u64> {
-    let position = |name: &str| members.get(name)?.status.role.as_ref()?.position.as_ref();
-    let (own, leaders) = position(name).zip(position(leader))?;
-    (name != leader && own.history == leaders.history)
-        .then(|| leaders.offset.saturating_sub(own.offset))
-}
-
-fn row(
-    overview: &Overview,
-    group: &GroupStatus,
-    member: &MemberRecord,
-    is_first: bool,
-    leader: Option<&String>,
-) -> [String; 12] {
-    let (name, inspection) = (&member.name, overview.members.get(&member.name));
-    let pod = overview.pods.iter().find(|pod| pod.name_any() == *name);
-    let mut conditions = pod
-        .iter()
-        .filter_map(|pod| pod.status.as_ref()?.conditions.as_ref())
-        .flatten();
-    let is_ready = conditions.any(|it| it.type_ == "Ready" && it.status == "True");
-    let ready = match pod {
+fn row(member: &Member<'_>, claims: &[PersistentVolumeClaim]) -> [String; 12] {
+    let (name, revision) = (&member.record.name, member.revision());
+    let is_first = member.group.members.first() == Some(member.record);
+    let ready = match member.pod {
         None => "no pod",
         Some(pod) if pod.metadata.deletion_timestamp.is_some() => "terminating",
-        Some(_) if is_ready => "yes",
+        Some(_) if member.is_ready() => "yes",
         Some(_) => "no",
     };
-    let role = match (
-        display_value(&json!(member.state)),
-        inspection.and_then(|it| it.status.role.as_ref()),
-    ) {
-        (state, _) if state != "joined" => state,
-        (_, Some(role)) => display_value(&json!(role.role)),
-        _ if leader == Some(name) => "leader".to_owned(),
-        (state, None) => state,
-    };
-    // While a pod is being replaced, the member record already has the new revision.
-    let running_revision = pod.map_or(member.revision, backlot_core::model::pods::revision);
-    let revision = group
-        .revisions
-        .iter()
-        .find(|it| it.number == running_revision);
-    let claim = overview
-        .claims
-        .iter()
-        .find(|claim| claim.name_any() == *name);
+    let claim = claims.iter().find(|claim| claim.name_any() == *name);
     let size = claim.and_then(|it| it.status.as_ref()?.capacity.as_ref()?.get("storage"));
-    let used = inspection.and_then(|it| (it.used_bytes * 100).checked_div(it.volume_bytes));
-    let used = used
-        .map(|percent| format!(", {percent} % used"))
-        .unwrap_or_default();
+    let used = member
+        .volume_percent()
+        .map(|percent| format!(", {percent} % used"));
     [
         Some(if is_first {
-            group.component.clone()
+            member.group.component.clone()
         } else {
             String::new()
         }),
         Some(name.clone()),
-        Some(role),
+        Some(member.role()),
         Some(ready.to_owned()),
-        leader
-            .and_then(|leader| replication_lag(&overview.members, name, leader))
-            .map(|it| it.to_string()),
+        member.lag().map(|it| it.to_string()),
         revision.map(|it| it.version.clone()),
         revision.map(|it| format_bytes(it.memory_bytes)),
         revision
             .filter(|it| it.cpu_millis > 0)
             .map(|it| format!("{}m", it.cpu_millis)),
-        size.map(|size| format!("{}{used}", size.0)),
+        size.map(|size| format!("{}{}", size.0, used.unwrap_or_default())),
         claim.and_then(|it| it.spec.as_ref()?.storage_class_name.clone()),
-        member.zone.clone(),
-        pod.and_then(|pod| pod.spec.as_ref()?.node_name.clone()),
+        member.record.zone.clone(),
+        member.node().map(str::to_owned),
     ]
     .map(|cell| cell.unwrap_or("-".to_owned()))
 }
@@ -245,7 +197,7 @@ fn row(
 #[cfg(test)]
 mod tests {
     use backlot_api::labels;
-    use serde_json::from_value;
+    use serde_json::{from_value, json};
 
     use super::*;
     use crate::diagnostics::tests::inspection;

@@ -59,6 +59,7 @@ impl Participant {
         out: &mut Effects,
     ) {
         let (term, sent) = match *message {
+            _ if !message.is_in_range() => return,
             Message::ExtendLease { term, sent } => (term, sent),
             Message::Heartbeat(ref heartbeat) => (heartbeat.register.term, heartbeat.sent),
             Message::LeaseExtended { term, sent, lease } => {

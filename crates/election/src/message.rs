@@ -76,6 +76,31 @@ pub enum Message {
     },
 }
 
+impl Message {
+    /// Whether the epochs, revisions and times in the message leave room to be increased. A member
+    /// that stored a larger epoch could never vote again.
+    pub(crate) fn is_in_range(&self) -> bool {
+        const MAX: u64 = 1 << 62;
+        let of_register = |it: &Register| it.epoch.max(it.revision).max(it.term).max(it.lease);
+        let largest = match self {
+            Self::PreVote { version } => version.0.max(version.1),
+            Self::PreVoteGranted { promised: epoch }
+            | Self::Refused {
+                promised: epoch, ..
+            }
+            | Self::Prepare { epoch, .. }
+            | Self::VotePending { epoch }
+            | Self::Resign { epoch, .. } => *epoch,
+            Self::Promise(it) => it.epoch.max(it.register.as_ref().map_or(0, of_register)),
+            Self::Heartbeat(it) => it.sent.max(of_register(&it.register)),
+            Self::HeartbeatAck(it) => it.sent.max(it.version.0).max(it.version.1),
+            Self::ExtendLease { term, sent } => *term.max(sent),
+            Self::LeaseExtended { term, sent, lease } => *term.max(sent).max(lease),
+        };
+        largest <= MAX
+    }
+}
+
 /// The reason why a voter may support a new vote request despite the lease that it granted to the
 /// previous leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -325,7 +325,7 @@ impl Participant {
     }
 
     fn receive(&mut self, from: MemberId, message: Message, now: Millis, out: &mut Effects) {
-        if self.is_from_replaced_history(&message) {
+        if !message.is_in_range() || self.is_from_replaced_history(&message) {
             return;
         }
         match message {

@@ -1,6 +1,9 @@
 //! TLS between the hub and the API server: the hub's serving certificate, whose CA is published in
-//! the APIService, and the front proxy CA. Both are reloaded every minute.
+//! the APIService, and the front proxy CA. Both are reloaded every minute. So is the certificate of
+//! a console without a hub.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,25 +78,65 @@ async fn load(client: &Client) -> Result<[Tls; 2]> {
         data.get(key)
             .with_context(|| format!("the Secret {SECRET} is missing the key {key}"))
     };
-    let tls = |verifier, allowed_names| -> Result<Tls> {
-        let chain =
-            CertificateDer::pem_slice_iter(&entry("tls.crt")?.0).collect::<Result<_, _>>()?;
-        let key = PrivateKeyDer::from_pem_slice(&entry("tls.key")?.0)?;
-        let config = ServerConfig::builder()
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain, key)?;
-        Ok(Tls {
-            config: Arc::new(config),
-            allowed_names,
-        })
-    };
+    let (chain, key) = (&entry("tls.crt")?.0, &entry("tls.key")?.0);
     let (verifier, names) = front_proxy(client).await?;
     let both = [
-        tls(WebPkiClientVerifier::no_client_auth(), vec![])?,
-        tls(verifier, names)?,
+        tls(chain, key, WebPkiClientVerifier::no_client_auth(), vec![])?,
+        tls(chain, key, verifier, names)?,
     ];
     publish(client, entry("ca.crt")?).await?;
     Ok(both)
+}
+
+fn tls(
+    chain: &[u8],
+    key: &[u8],
+    verifier: Arc<dyn ClientCertVerifier>,
+    allowed_names: Vec<String>,
+) -> Result<Tls> {
+    let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>()?;
+    let config = ServerConfig::builder()
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(key)?)?;
+    Ok(Tls {
+        config: Arc::new(config),
+        allowed_names,
+    })
+}
+
+/// Returns the TLS configuration of a console without a hub: the certificate in `directory`, or else
+/// a self-signed one for its Service in `namespace`.
+pub(crate) fn for_console(directory: Option<PathBuf>, namespace: &str) -> Result<Receiver<Tls>> {
+    let public =
+        |chain: &[u8], key: &[u8]| tls(chain, key, WebPkiClientVerifier::no_client_auth(), vec![]);
+    let Some(directory) = directory else {
+        let names = [
+            "localhost".to_owned(),
+            format!("backlot-console.{namespace}.svc"),
+        ];
+        let issued = rcgen::generate_simple_self_signed(names)?;
+        let (chain, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+        return Ok(channel(public(chain.as_bytes(), key.as_bytes())?).1);
+    };
+    let read = move |directory: &Path| {
+        let file =
+            |name| fs::read(directory.join(name)).with_context(|| format!("cannot read {name}"));
+        public(&file("tls.crt")?, &file("tls.key")?)
+    };
+    let (sender, receiver) = channel(read(&directory)?);
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_mins(1)).await;
+            match read(&directory) {
+                Ok(renewed) => drop(sender.send_replace(renewed)),
+                Err(error) => tracing::warn!(
+                    error = describe(&*error),
+                    "failed to reload the certificate; keeping the current one"
+                ),
+            }
+        }
+    });
+    Ok(receiver)
 }
 
 /// Issues a CA and a serving certificate. The CA key is discarded, so it signs nothing else.
@@ -107,7 +150,7 @@ fn issue(namespace: &str) -> Result<Secret> {
         "backlot-hub".to_owned(),
         "localhost".to_owned(),
         format!("backlot-hub.{namespace}.svc"),
-        format!("backlot-page.{namespace}.svc"),
+        format!("backlot-console.{namespace}.svc"),
     ];
     let mut serving = CertificateParams::new(names)?;
     let key = KeyPair::generate()?;

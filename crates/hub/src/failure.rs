@@ -50,30 +50,20 @@ impl Failure {
 
 impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
-        match error {
-            kube::Error::Api(status) => {
-                let code = StatusCode::from_u16(status.code)
-                    .ok()
-                    .filter(StatusCode::is_client_error);
-                Self::new(code.unwrap_or(StatusCode::BAD_GATEWAY), status.message)
-            }
-            other => {
-                let cause = anyhow::Error::from(other).root_cause().to_string();
-                Self::new(
-                    StatusCode::BAD_GATEWAY,
-                    format!("the request to the API server failed: {cause}"),
-                )
-            }
-        }
+        let (code, message) = backlot_kubeio::errors::relay(error);
+        Self { code, message }
+    }
+}
+
+impl From<Failure> for backlot_console::Failure {
+    fn from(Failure { code, message }: Failure) -> Self {
+        Self { code, message }
     }
 }
 
 impl IntoResponse for Failure {
-    /// Converts the error to an HTTP response. Also stores the error in the response extensions, so
-    /// that the web UI can render it as HTML.
     fn into_response(self) -> Response {
-        let status = Json(self.status());
-        (self.code, axum::Extension(self), status).into_response()
+        (self.code, Json(self.status())).into_response()
     }
 }
 

@@ -1,7 +1,7 @@
-//! The hub provides a single view of the Databases at all sites, rollouts, links and a web UI (ADR
+//! The hub provides a single view of the Databases at all sites, rollouts, links and a console (ADR
 //! 25).
 //!
-//! [`sites`] populates the [`view`]. [`api`] and [`page`] serve the part of the view that a user is
+//! [`sites`] populates the [`view`]. [`api`] and `console` serve the part of the view that a user is
 //! authorized to see. [`rollouts`] updates Database specs at the sites, [`links`] coordinates
 //! replication, and [`meters`] records usage. The decision logic is in `backlot_core::fleet` and
 //! `backlot_core::link`.
@@ -16,14 +16,13 @@
 //!
 //! # async fn example() -> anyhow::Result<()> {
 //! let config = kube::Config::infer().await?;
-//! backlot_hub::run(config, Settings::default()).await
+//! backlot_hub::run(config, Settings::default(), std::future::pending()).await
 //! # }
 //! ```
 
 pub mod api;
 pub mod links;
 pub mod meters;
-pub mod page;
 pub mod rollouts;
 pub mod settings;
 pub mod sites;
@@ -31,6 +30,7 @@ pub mod view;
 
 mod access;
 mod certificates;
+mod console;
 mod context;
 mod controllers;
 mod failure;
@@ -38,6 +38,7 @@ mod https;
 mod limiter;
 mod metrics;
 mod run;
+mod standby;
 
 pub use context::Hub;
-pub use run::run;
+pub use run::{run, run_console};

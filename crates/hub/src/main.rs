@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use backlot_hub::settings::Settings;
+use backlot_hub::settings::{ConsoleSettings, Settings};
 use backlot_hub::sites::tunnel;
 use backlot_kubeio::errors::describe;
 use clap::Parser;
@@ -15,6 +15,8 @@ use tracing_subscriber::EnvFilter;
 enum Command {
     /// Run the hub, which manages Databases in multiple Kubernetes clusters.
     Serve(Settings),
+    /// Serve the console for this Kubernetes cluster, without a hub.
+    Console(ConsoleSettings),
     /// Open a reverse tunnel to a hub that cannot reach this cluster's API server.
     Dial {
         /// Directory with the settings for connecting to the hub, in files named url, site, token,
@@ -34,14 +36,17 @@ async fn main() -> anyhow::Result<()> {
         .init();
     let mut terminate = signal(SignalKind::terminate())?;
     let config = kube::Config::infer().await?;
-    let work = async {
-        match command {
-            Command::Serve(settings) => backlot_hub::run(config, settings).await,
-            Command::Dial { folder } => tunnel::maintain(config.try_into()?, &folder).await,
-        }
+    let shutdown = async move { terminate.recv().await.unwrap_or_default() };
+    let outcome = match command {
+        Command::Serve(settings) => Box::pin(backlot_hub::run(config, settings, shutdown)).await,
+        Command::Console(settings) => tokio::select! {
+            failed = backlot_hub::run_console(config, settings) => failed,
+            () = shutdown => Ok(()),
+        },
+        Command::Dial { folder } => tokio::select! {
+            never = Box::pin(tunnel::maintain(config.try_into()?, &folder)) => never,
+            () = shutdown => Ok(()),
+        },
     };
-    tokio::select! {
-        outcome = Box::pin(work) => outcome.map_err(|error| anyhow::anyhow!(describe(&*error))),
-        _ = terminate.recv() => Ok(()),
-    }
+    outcome.map_err(|error| anyhow::anyhow!(describe(&*error)))
 }

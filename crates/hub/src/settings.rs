@@ -1,8 +1,10 @@
 //! Command-line settings, which the Helm chart provides. The hub uses the namespace of its pod.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use http::Uri;
 
 /// Settings of the hub.
 #[derive(Args, Clone, Debug, Default)]
@@ -20,7 +22,45 @@ pub struct Settings {
     /// on every connection attempt.
     #[arg(long)]
     pub clusterprofile_provider_file: Option<PathBuf>,
-    /// Serve the web UI.
+    /// A namespace in which sites run the operator. Repeat the flag if they use different ones.
+    #[arg(long = "operator-namespace")]
+    pub operator_namespaces: Vec<String>,
+    /// Serve the console.
     #[arg(long)]
-    pub page: bool,
+    pub console: bool,
+    /// The source of the console's graphs.
+    #[command(flatten)]
+    pub prometheus: PrometheusSettings,
+    /// Name of this replica's pod.
+    #[arg(long, env = "BACKLOT_POD_NAME")]
+    pub pod_name: String,
+    /// Address at which other replicas reach this one. Defaults to the loopback address.
+    #[arg(long, env = "BACKLOT_POD_IP")]
+    pub pod_ip: Option<IpAddr>,
+}
+
+/// Settings of a console without a hub.
+#[derive(Args, Clone, Debug)]
+pub struct ConsoleSettings {
+    /// A namespace whose Databases are listed. Can be repeated. Defaults to all namespaces.
+    #[arg(long = "namespace")]
+    pub namespaces: Vec<String>,
+    /// Directory with the files tls.crt and tls.key, which are read again every minute. By default,
+    /// the console generates a self-signed certificate when it starts.
+    #[arg(long)]
+    pub tls_directory: Option<PathBuf>,
+    /// The source of graphs.
+    #[command(flatten)]
+    pub prometheus: PrometheusSettings,
+}
+
+/// The Prometheus server from which the console reads its graphs.
+#[derive(Args, Clone, Debug, Default)]
+pub struct PrometheusSettings {
+    /// Base URL of the Prometheus HTTP API.
+    #[arg(long)]
+    pub prometheus_url: Option<Uri>,
+    /// The label that contains the site name, if the server has the metrics of several sites.
+    #[arg(long)]
+    pub prometheus_site_label: Option<String>,
 }

@@ -38,6 +38,21 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
     text
 }
 
+/// Returns the status code and message with which a server passes a failed API request on to its
+/// own client: the API server's code for a client error, and 502 otherwise.
+pub fn relay(error: kube::Error) -> (http::StatusCode, String) {
+    let bad_gateway = http::StatusCode::BAD_GATEWAY;
+    if let kube::Error::Api(status) = error {
+        let code = http::StatusCode::from_u16(status.code).ok();
+        let code = code.filter(http::StatusCode::is_client_error);
+        return (code.unwrap_or(bad_gateway), status.message);
+    }
+    let cause = causes(&error).last().map(ToString::to_string);
+    let cause = cause.unwrap_or_default();
+    let message = format!("the request to the API server failed: {cause}");
+    (bad_gateway, message)
+}
+
 /// Returns a replacement body with status 403 Forbidden if the response `body` is a denial by an
 /// admission webhook.
 ///

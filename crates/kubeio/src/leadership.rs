@@ -88,6 +88,8 @@ pub struct Leadership {
     /// is no proof, because another pod can reuse it.
     keys: Ed25519KeyPair,
     epoch: watch::Sender<Option<u64>>,
+    /// The probe address of the leader, if it is another process and answered the last probe.
+    other_leader: watch::Sender<Option<String>>,
     seen: SeenEpoch,
 }
 
@@ -123,6 +125,7 @@ impl Leadership {
             address,
             keys: Ed25519KeyPair::from_pkcs8(document.as_ref()).map_err(|_| KeyGenerationError)?,
             epoch: watch::Sender::new(None),
+            other_leader: watch::Sender::new(None),
             seen,
         })
     }
@@ -135,6 +138,12 @@ impl Leadership {
     /// Subscribes to changes of this process's leadership, as returned by [`Self::epoch`].
     pub fn subscribe(&self) -> watch::Receiver<Option<u64>> {
         self.epoch.subscribe()
+    }
+
+    /// Subscribes to the probe address (`address:port`) of the leader while it is another process.
+    /// The value is `None` until that process has proven that it holds the Lease.
+    pub fn other_leader(&self) -> watch::Receiver<Option<String>> {
+        self.other_leader.subscribe()
     }
 
     /// Signs the challenge of a standby's probe. Returns `None` if this process is not the leader.
@@ -216,6 +225,7 @@ impl Leadership {
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.unwrap_or_default();
         if holder == self.identity {
+            self.set_other_leader(None);
             // Agents that have seen a higher epoch would reject this leader forever.
             if may_raise && self.seen.get() > lease_epoch(&lease) {
                 return self.acquire(Some(lease)).await;
@@ -225,16 +235,22 @@ impl Leadership {
         let address = annotation(&lease, ADDRESS).map(str::to_owned);
         // The same address with another identity means that the holder was this pod's last process.
         let is_own_address = address.as_deref() == Some(&self.address);
-        let is_alive = match (address, annotation(&lease, KEY)) {
+        let is_alive = match (&address, annotation(&lease, KEY)) {
             (Some(address), Some(key)) if !is_own_address => {
-                probe_leader(&address, &holder, key).await
+                probe_leader(address, &holder, key).await
             }
             _ => false,
         };
+        self.set_other_leader(address.filter(|_| is_alive));
         if is_own_address || (!is_alive && Instant::now() > takeover_at) || holder.is_empty() {
             return self.acquire(Some(lease)).await;
         }
         Ok(Step::Follows { is_alive })
+    }
+
+    fn set_other_leader(&self, address: Option<String>) {
+        self.other_leader
+            .send_if_modified(|known| std::mem::replace(known, address) != *known);
     }
 
     async fn acquire(&self, current: Option<Lease>) -> Result<Step, kube::Error> {

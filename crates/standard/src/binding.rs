@@ -105,6 +105,10 @@ pub struct Binding {
     /// Command line of the engine's interactive client, which uses the binding in `/bindings/db`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
+    /// A POSIX shell command that connects with the binding in `/bindings/db` and the engine's
+    /// stock client, and changes no data. The console shows it to application developers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub example: Option<String>,
     /// Whether the Service sends all connections of a client to the same member. Use it if members
     /// keep client state that they do not replicate. It has no effect on a Service for the leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -134,6 +134,10 @@ pub struct Inspection {
     pub used_bytes: u64,
     /// Total capacity of the member's volumes, in bytes.
     pub volume_bytes: u64,
+    /// The current value of each metric in the manifest's `metrics.panels`, summed over its labels.
+    /// Only `backlot-agent metrics` reports them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub engine_metrics: BTreeMap<String, f64>,
 }
 
 /// The outcome of a group's leader election.

@@ -102,6 +102,13 @@ pub enum Stage {
     Required,
 }
 
+impl Stage {
+    /// Whether bindings direct clients to use TLS, which requires that every member accepts it.
+    pub fn directs_clients_to_tls(self) -> bool {
+        self >= Self::Preferred
+    }
+}
+
 /// The desired TLS state in the cluster view. The files are in the view's `sealed` field. The
 /// cluster view is the configuration that the operator sends to agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -61,6 +61,94 @@ spec:
                   - name
                   type: object
                 type: array
+              presets:
+                description: Sizes that the console and `kubectl backlot create` offer for new Databases. The first is the default. Their values are copied, so editing a preset changes no existing Database.
+                items:
+                  description: A named size for new Databases.
+                  properties:
+                    description:
+                      description: What the preset is suitable for.
+                      maxLength: 200
+                      nullable: true
+                      type: string
+                    members:
+                      description: Value of the Database's `spec.members`. Defaults to the default of the image.
+                      format: int32
+                      maximum: 999.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    name:
+                      description: Name of the preset, for example "small".
+                      maxLength: 63
+                      minLength: 1
+                      type: string
+                    resources:
+                      default: {}
+                      description: Value of the Database's `spec.resources`.
+                      properties:
+                        limits:
+                          description: Maximum resources of each member. CPU is unlimited by default. Memory defaults to `requests.memory`, or else to the minimum that the image requires.
+                          properties:
+                            cpu:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: CPU in cores, for example "500m" or "2".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            memory:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: Memory in bytes, for example "2Gi".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                          type: object
+                        requests:
+                          description: Resources reserved for each member. Each request defaults to its limit. If neither CPU value is set, the installation's default CPU request applies. If both memory values are set, they must be equal.
+                          properties:
+                            cpu:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: CPU in cores, for example "500m" or "2".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                            memory:
+                              anyOf:
+                              - {}
+                              - {}
+                              description: Memory in bytes, for example "2Gi".
+                              maxLength: 64
+                              nullable: true
+                              pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                              x-kubernetes-int-or-string: true
+                          type: object
+                      type: object
+                    storageSize:
+                      anyOf:
+                      - {}
+                      - {}
+                      description: Value of the Database's `spec.storage.size`.
+                      maxLength: 64
+                      nullable: true
+                      pattern: ^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))))?$
+                      x-kubernetes-int-or-string: true
+                  required:
+                  - name
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               settings:
                 description: Adjusts which engine settings Databases of this class may have in `spec.config`. By default, the image's own rules apply.
                 properties:

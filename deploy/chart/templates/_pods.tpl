@@ -61,6 +61,18 @@ spec:
   {{- end }}
 {{- end -}}
 
+{{- /* Prefers a different node for each replica of the named Deployment. */ -}}
+{{- define "backlot.spread" -}}
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: {{ . }}}
+{{- end -}}
+
 {{- /* A container's resources: its `own` values, completed by podDefaults. */ -}}
 {{- define "backlot.resources" -}}
 resources: {{ mergeOverwrite (default dict .Values.podDefaults.resources | deepCopy) (default dict .own) | toJson }}

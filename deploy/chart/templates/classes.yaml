@@ -4,5 +4,6 @@ apiVersion: backlot.dev/v1beta1
 kind: DatabaseClass
 metadata:
   name: {{ $name }}
-spec: {{- toYaml $spec | nindent 2 }}
+{{- $presets := hasKey $spec "presets" | ternary $spec.presets $.Values.defaultPresets }}
+spec: {{- toYaml (empty $presets | ternary (omit $spec "presets") (set (deepCopy $spec) "presets" $presets)) | nindent 2 }}
 {{- end }}

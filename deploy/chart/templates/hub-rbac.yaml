@@ -17,13 +17,14 @@ metadata: {name: backlot-hub}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: backlot-hub}
 subjects: {{ $subjects }}
 ---
-# Site registrations, the hub's certificate and usage records.
+# Site registrations, the hub's certificate, usage records and leader election.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: backlot-hub, namespace: {{ $hub.namespace }}}
 rules:
 - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create]}
 - {apiGroups: [""], resources: [configmaps], verbs: [list, create, update]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
 {{- with $hub.clusterProfiles.namespace }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -36,13 +36,13 @@ metadata:
   namespace: {{ $hub.namespace }}
   {{- include "backlot.metadata" (list $.Values.inheritedMetadata (dict "labels" (dict "app.kubernetes.io/name" "backlot-hub"))) | nindent 2 }}
 spec:
-  # A site's tunnel connects to a single process (docs/adr/0025).
-  replicas: 1
-  strategy: {type: Recreate}
+  # One replica leads, and the others forward connections to it (docs/adr/0082).
+  replicas: {{ $hub.replicas }}
   selector:
     matchLabels: {app.kubernetes.io/name: backlot-hub}
   template:
-    {{- include "backlot.pod" (dict "Values" .Values "name" "backlot-hub" "serviceAccount" "backlot-hub" "metrics" true "singleton" true) | nindent 4 }}
+    {{- include "backlot.pod" (dict "Values" .Values "name" "backlot-hub" "serviceAccount" "backlot-hub" "metrics" true "singleton" (eq (int $hub.replicas) 1)) | nindent 4 }}
+      {{- include "backlot.spread" "backlot-hub" | nindent 6 }}
       volumes:
         - {name: plugins, emptyDir: {}}
         - {name: settings, configMap: {name: backlot-hub}}
@@ -69,25 +69,42 @@ spec:
             - --clusterprofile-namespace={{ . }}
             - --clusterprofile-provider-file=/settings/providers.json
             {{- end }}
-            {{- if $hub.page.enabled }}
-            - --page
+            {{- range $hub.operatorNamespaces | default (list .Release.Namespace) }}
+            - --operator-namespace={{ . }}
+            {{- end }}
+            {{- if $hub.console.enabled }}
+            - --console
+            {{- end }}
+            {{- with $hub.prometheus.url }}
+            - {{ printf "--prometheus-url=%s" . | quote }}
+            - --prometheus-site-label={{ $hub.prometheus.siteLabel }}
             {{- end }}
           env:
             - {name: BACKLOT_LOG, value: {{ .Values.log | quote }}}
             - {name: MALLOC_ARENA_MAX, value: "1"}
+            - {name: BACKLOT_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: BACKLOT_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
           ports:
             - {name: api, containerPort: 6443}
             - {name: dial-in, containerPort: 7443}
-            - {name: page, containerPort: 8443}
+            - {name: console, containerPort: 8443}
             - {name: http, containerPort: 8080}
           volumeMounts:
             - {name: plugins, mountPath: /plugins, readOnly: true}
             - {name: settings, mountPath: /settings}
-          readinessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 12}
           {{ include "backlot.resources" (dict "Values" $.Values "own" $hub.resources) }}
           {{ include "backlot.restricted" . }}
-{{- range $port, $service := dict "api" (dict "enabled" true "type" "ClusterIP") "dial-in" $hub.dialIn "page" $hub.page }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: backlot-hub, namespace: {{ $hub.namespace }}}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: backlot-hub}
+{{- range $port, $service := dict "api" (dict "enabled" true "type" "ClusterIP") "dial-in" $hub.dialIn "console" $hub.console }}
 {{- if $service.enabled }}
 ---
 apiVersion: v1
@@ -125,7 +142,9 @@ spec:
     matchLabels: {app.kubernetes.io/name: backlot-hub}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: api}{{ if $hub.page.enabled }}, {port: page}{{ end }}{{ if $hub.dialIn.enabled }}, {port: dial-in}{{ end }}]
+    - ports: [{port: api}{{ if $hub.console.enabled }}, {port: console}{{ end }}{{ if $hub.dialIn.enabled }}, {port: dial-in}{{ end }}]
+    # Standby replicas check the leader's liveness.
+    - {ports: [{port: http}], from: [{podSelector: {matchLabels: {app.kubernetes.io/name: backlot-hub}}}]}
     {{- with .Values.networkPolicy.metricsFrom }}
     - {ports: [{port: http}], from: {{ toJson . }}}
     {{- end }}

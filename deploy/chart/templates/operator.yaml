@@ -19,14 +19,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: backlot-operator}
   template:
     {{- include "backlot.pod" (dict "Values" .Values "name" "backlot-operator" "serviceAccount" "backlot-operator" "metrics" true) | nindent 4 }}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {app.kubernetes.io/name: backlot-operator}
+      {{- include "backlot.spread" "backlot-operator" | nindent 6 }}
       containers:
         - name: operator
           image: {{ $image }}

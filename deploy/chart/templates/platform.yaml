@@ -23,6 +23,8 @@ kind: Role
 metadata: {name: backlot-platform, namespace: {{ .Release.Namespace }}}
 rules:
 - {apiGroups: [""], resources: [configmaps], resourceNames: [backlot-platform], verbs: [get]}
+# The console and the hub detect from the number of ready replicas that the operator is down.
+- {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [backlot-operator], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -17,10 +17,13 @@ metadata: {name: {{ .Release.Namespace }}-backlot-site}
 rules:
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [get, list, watch]}
 - {apiGroups: [backlot.dev], resources: [databaseclasses, databaseimages], verbs: [get, list]}
-- {apiGroups: [backlot.dev], resources: [databasebackups], verbs: [list]}
+- {apiGroups: [backlot.dev], resources: [backupstores, databaseaccounts, databasebackups, databaseoperations], verbs: [list]}
 - {apiGroups: [""], resources: [events], verbs: [list]}
 {{- if eq .Values.site.access "Edit" }}
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [create, patch]}
+- {apiGroups: [backlot.dev], resources: [databasebackups, databaseoperations], verbs: [create]}
+# To find the BackupStores that select a namespace.
+- {apiGroups: [""], resources: [namespaces], verbs: [get]}
 # A LocalDatabaseLink has no effect without the owner's LinkGrant.
 - {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [get, create, update]}
 # For change previews.
@@ -36,6 +39,14 @@ subjects:
 {{- range $users }}
 - {apiGroup: rbac.authorization.k8s.io, kind: User, name: {{ quote . }}}
 {{- end }}
+---
+# Bind this role in a namespace to show the health and logs of its members in the hub's console. It covers all pods there.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: {{ .Release.Namespace }}-backlot-site-logs}
+rules:
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [""], resources: [pods/log], verbs: [get]}
 {{- if eq .Values.site.access "Edit" }}
 ---
 # With unrestricted `patch`, a compromised hub could delete any Database through a dangling owner reference,
@@ -49,9 +60,10 @@ spec:
     - {name: hubs-account, expression: {{ toJson $users | printf "request.userInfo.username in %s" | quote }}}
   matchConstraints:
     resourceRules:
-      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databases, localdatabaselinks]}
+      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: [databasebackups, databaseoperations, databases, localdatabaselinks]}
   variables:
-    - {name: isHalf, expression: "request.resource.resource == 'localdatabaselinks'"}
+    - {name: isDatabase, expression: "request.resource.resource == 'databases'"}
+    - {name: isLink, expression: "request.resource.resource == 'localdatabaselinks'"}
     - {name: is, expression: dyn(object)}
     # A new object is compared with the defaults.
     - name: was
@@ -61,19 +73,33 @@ spec:
   validations:
     - message: A hub may create Databases only in namespaces with the label backlot.dev/hub-may-create=true.
       expression: >-
-        variables.isHalf || oldObject != null ||
+        !variables.isDatabase || oldObject != null ||
         namespaceObject.metadata.?labels[?'backlot.dev/hub-may-create'].orValue('') == 'true'
     - message: A hub may set only the spec of a LocalDatabaseLink.
       expression: >-
-        !variables.isHalf ||
+        !variables.isLink ||
         ['labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field]) &&
         variables.is.metadata.?finalizers.orValue([]) == (oldObject == null ? ['backlot.dev/unlink'] : variables.was.metadata.?finalizers.orValue([]))
     - message: A hub may set only version, members, resources, storage and config of a Database.
       expression: >-
-        variables.isHalf || [variables.is, variables.was].all(state, state.spec.all(field,
+        !variables.isDatabase || [variables.is, variables.was].all(state, state.spec.all(field,
           field in ['className', 'config', 'members', 'resources', 'storage', 'version'] ||
+          oldObject == null && field in ['backup', 'durability', 'restoreFrom'] ||
           variables.is.spec[?field] == variables.was.spec[?field])) &&
         ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])
+    # A new Database can adopt retained volumes, and its retention policy would then expire their backups.
+    - message: A hub may not set a retention policy, mask data, or restore from another namespace.
+      expression: >-
+        !variables.isDatabase || oldObject != null || (has(variables.is.spec.restoreFrom) ?
+          !variables.is.spec.restoreFrom.databaseName.contains('/') &&
+          !has(variables.is.spec.restoreFrom.maskName) && !has(variables.is.spec.restoreFrom.maskStatements) :
+          !variables.is.spec.?backup.?retention.hasValue())
+    - message: A hub may request only backups, and restarts and switchovers that lose no data.
+      expression: >-
+        variables.isDatabase || variables.isLink ||
+        ['finalizers', 'labels', 'ownerReferences'].all(field, !variables.is.metadata[?field].hasValue()) &&
+        variables.is.spec.all(field, field in ['databaseName', 'method'] ||
+          field in ['restart', 'switchover'] && !variables.is.spec[field].?acceptDataLoss.orValue(false))
     - message: A hub sets only Backlot's own annotations.
       expression: >-
         [variables.is, variables.was].all(state, state.metadata.?annotations.orValue({}).all(key,

@@ -3,8 +3,8 @@
 //! The cluster under test is `east` and runs the hub. The test creates `west` and keeps it after a
 //! failure.
 
+mod console;
 mod fixture;
-mod page;
 mod rollouts;
 mod sites;
 mod view;
@@ -18,7 +18,7 @@ use fixture::Fleet;
 
 type Step = fn(&Fleet) -> Result<()>;
 
-const STEPS: [(&str, Step); 12] = [
+const STEPS: [(&str, Step); 14] = [
     (
         "kubectl lists, explains and watches",
         view::kubectl_lists_explains_and_watches,
@@ -36,6 +36,11 @@ const STEPS: [(&str, Step); 12] = [
     ("sites come and go without a restart", sites::add_and_remove),
     ("a hub can do no more than edit", sites::hub_can_only_edit),
     (
+        "a dead operator is noticed",
+        sites::dead_operator_is_noticed,
+    ),
+    ("the standby takes over", sites::standby_takes_over),
+    (
         "a failed canary halts the rollout",
         rollouts::canary_halts_all,
     ),
@@ -47,8 +52,8 @@ const STEPS: [(&str, Step); 12] = [
         "a site is unreachable, and the hub restarts",
         rollouts::rollout_waits_for_unreachable_site,
     ),
-    ("web UI", page::web_ui_works),
-    ("OIDC sign-in", page::oidc_sign_in_works),
+    ("console", console::journeys_work),
+    ("OIDC sign-in", console::oidc_sign_in_works),
 ];
 
 #[test]

@@ -1,9 +1,13 @@
 //! Registers `west` under further names to test the other connection methods, and checks the hub's
-//! permissions there.
+//! permissions there. Also stops the operator of `west`, and the hub's leading replica.
+
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use backlot_dev_cluster::process::run;
 use backlot_e2e::cluster::xtask;
-use backlot_e2e::fleet::{HUB, SYSTEM};
+use backlot_e2e::fleet::{HUB, SYSTEM, hub_process};
+use backlot_e2e::kubectl::wait_for;
 use serde_json::json;
 
 use crate::fixture::{Fleet, assert_contains, fails_with, wait_for_output};
@@ -83,8 +87,87 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
         fleet.west.kubectl("default").run_with(&create, &manifest),
         "hub-may-create",
     )?;
+    let create_with = |kind: &str, spec: serde_json::Value| {
+        let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": kind, "metadata": {"name": "new"}, "spec": spec});
+        kubectl.run_with(&create, &object.to_string())
+    };
+    let from = json!({"storeName": "shop", "databaseName": "orders"});
+    let class = &fleet.profile.class;
+    create_with("Database", json!({"className": class, "restoreFrom": from}))?;
+    for (field, harm) in [
+        ("backup", json!({"storeName": "shop", "retention": {}})),
+        (
+            "restoreFrom",
+            json!({"storeName": "shop", "databaseName": "billing/ledger"}),
+        ),
+        (
+            "restoreFrom",
+            json!({"storeName": "shop", "databaseName": "orders", "maskStatements": "x"}),
+        ),
+    ] {
+        let spec = json!({"className": class, field: harm});
+        fails_with(create_with("Database", spec), "A hub may not")?;
+    }
+    create_with(
+        "DatabaseOperation",
+        json!({"databaseName": "orders", "switchover": {}}),
+    )?;
+    for (action, harm) in [
+        ("switchover", json!({"acceptDataLoss": true})),
+        ("recoverQuorum", json!({"acceptDataLoss": true})),
+        ("restore", json!({"from": from, "clusterUid": "0"})),
+        ("rebuild", json!({"member": "orders-0"})),
+    ] {
+        let spec = json!({"databaseName": "orders", action: harm});
+        fails_with(
+            create_with("DatabaseOperation", spec),
+            "A hub may request only",
+        )?;
+    }
     for [verb, what] in [["get", "secrets"], ["get", "pods"], ["delete", "db/orders"]] {
         fails_with(kubectl.run(&[verb, what, &account]), "Forbidden")?;
     }
     Ok(())
+}
+
+pub fn dead_operator_is_noticed(fleet: &Fleet) -> Result<()> {
+    let scale = |replicas| {
+        let operator = fleet.west.kubectl(SYSTEM);
+        operator.run(&["scale", "deployment/backlot-operator", replicas])
+    };
+    scale("--replicas=0")?;
+    fleet.east.wait_for_site("west", "Down")?;
+    let unknown = || fleet.kubectl("get fdb -A --field-selector=status.health=Unknown");
+    wait_for_output("ledger.west", unknown)?;
+    assert_contains(&unknown()?, "Warning: the operator of site west is down");
+    scale("--replicas=2")?;
+    fleet.east.wait_for_site("west", "Running")?;
+    wait_for_output("0 of 4", || fleet.east.backlot("fleet --not-ready"))
+}
+
+/// Freezes the leading replica, which then neither answers nor closes its connections.
+pub fn standby_takes_over(fleet: &Fleet) -> Result<()> {
+    let hub = &fleet.east;
+    let old = hub.leading_hub_pod()?;
+    let process = hub_process(&old)?;
+    let signal = |name: &str| run("kill", [name, &process]);
+    signal("-STOP")?;
+    let started = Instant::now();
+    let outcome = wait_for("another leader", Duration::from_mins(2), || {
+        Ok((hub.leading_hub_pod()?["metadata"]["uid"] != old["metadata"]["uid"]).then_some(()))
+    })
+    .and_then(|()| wait_for_output("4 of 4", || hub.backlot("fleet --timeout 5s")));
+    println!(
+        "the standby served the whole fleet after {} s",
+        started.elapsed().as_secs()
+    );
+    signal("-CONT")?;
+    outcome?;
+    hub.kubectl(HUB).run(&[
+        "rollout",
+        "status",
+        "deployment/backlot-hub",
+        "--timeout=2m",
+    ])?;
+    hub.wait_for_site("west", "Connected")
 }

@@ -140,14 +140,18 @@ def consumer(group):
 
 
 def read(topic, partitions=1):
+    """Returns the records that the topic has now. A busy topic never reports its end."""
     reader, messages = consumer("reader"), []
-    reader.assign([TopicPartition(topic, index, -2) for index in range(partitions)])
-    while partitions:
+    assigned = [TopicPartition(topic, index, -2) for index in range(partitions)]
+    reader.assign(assigned)
+    ends = {it.partition: reader.get_watermark_offsets(it, 60)[1] for it in assigned}
+    while ends:
         message = reader.poll(60)
-        if not (error := message.error()):
+        error, index = message.error(), message.partition()
+        if not error and message.offset() < ends.get(index, 0):
             messages.append(message)
-        elif error.code() == error._PARTITION_EOF:
-            partitions -= 1
+        elif not error or error.code() == error._PARTITION_EOF:
+            ends.pop(index, None)
     reader.close()
     return messages
 

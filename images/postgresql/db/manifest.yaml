@@ -28,6 +28,9 @@ binding:
   passwordSecret: app
   database: app
   shell: [/db/lib/shell]
+  example: |
+    export PGSSLROOTCERT=/bindings/db/ca.crt
+    psql "$(cat /bindings/db/uri)" -c 'select version()'
   # Most drivers accept only one host and no libpq options.
   uri: "postgresql://{username}:{password}@{host}:{port}/{database}"
   extra:

@@ -33,6 +33,9 @@ binding:
   uri: redis://{username}:{password}@{host}:{port}/0
   extra: {hosts: "{hosts}", base-uri: "redis://{username}:{password}@{host}:{port}/0"}
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    redis-cli -e -u "$(cat base-uri)" $(test -e ca.crt && echo --cacert ca.crt) ping
 tls:
   port: tls
   # Celery needs the parameter to verify the certificate. go-redis rejects it, and uses `base-uri`.

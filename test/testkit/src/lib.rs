@@ -16,5 +16,6 @@
 pub mod api_server;
 pub mod fake_agent;
 pub mod fault;
+pub mod fuzz;
 pub mod simulated;
 pub mod sweep;

@@ -4,15 +4,14 @@
 //! One machine cannot run that many engines. The Databases are therefore copies of a real object,
 //! without an operator. All sites are the same API server, each with its own connection.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use backlot_dev_cluster::process::capture;
 use backlot_dev_cluster::{Options, down, up};
 use backlot_e2e::browser;
-use backlot_e2e::fleet::{HUB, SYSTEM, Site};
+use backlot_e2e::fleet::{HUB, SYSTEM, Site, hub_process};
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::profile::Profile;
 use clap::{Args, value_parser};
@@ -57,9 +56,12 @@ fn set_up(site: &Site, databases: u32) -> Result<()> {
     install(&site.cluster, &Types::of(std::slice::from_ref(&profile)))?;
     let model = site.create("model", "orders", &profile, profile.members)?;
     model.wait_ready(profile.members)?;
-    let mut copy = model.get()?;
+    let copy = model.get()?;
+    let classes: Vec<_> = Profile::all()?.into_iter().map(|it| it.class).collect();
     model.delete()?;
     site.helm(&json!({"replicas": 0}))?;
+    // The hub would report every Database as unknown if it found the stopped operator.
+    site.helm(&json!({"hub": {"operatorNamespaces": ["none"]}}))?;
     // Without the status subresource, a create request can set the status.
     model.kubectl.run(&[
         "patch",
@@ -71,13 +73,74 @@ fn set_up(site: &Site, databases: u32) -> Result<()> {
     for team in 0..databases.div_ceil(10) {
         let kubectl = site.kubectl(&format!("team-{team}"));
         kubectl.make_namespace()?;
-        let copies = (team * 10..databases).take(10).map(|number| {
-            copy["metadata"] = json!({"name": format!("orders-{number}")});
-            copy.to_string()
-        });
+        let copies = (team * 10..databases)
+            .take(10)
+            .map(|number| vary(copy.clone(), number, &classes).to_string());
         kubectl.run_with(&["create", "-f", "-"], &copies.collect::<String>())?;
     }
     site.become_hub()
+}
+
+/// Gives a copy of a healthy Database its own name and class. Every tenth copy is unhealthy.
+fn vary(mut database: Value, number: u32, classes: &[String]) -> Value {
+    const NAMES: [&str; 7] = [
+        "orders", "ledger", "sessions", "search", "events", "users", "jobs",
+    ];
+    const PROBLEMS: [[&str; 4]; 5] = [
+        [
+            "Degraded",
+            "True",
+            "MembersNotReady",
+            "member 2: PodNotStarting: 0/3 nodes are available",
+        ],
+        [
+            "Degraded",
+            "True",
+            "VolumeNearlyFull",
+            "volume data of member 1 is 95% full",
+        ],
+        [
+            "Protected",
+            "False",
+            "BackupFailed",
+            "the store rejected the credentials",
+        ],
+        [
+            "UpToDate",
+            "False",
+            "Deprecated",
+            "the version is deprecated",
+        ],
+        [
+            "Available",
+            "False",
+            "NoQuorum",
+            "1 of 3 voting members is reachable",
+        ],
+    ];
+    let index = number as usize;
+    database["metadata"] = json!({"name": format!("{}-{number}", NAMES[index % NAMES.len()])});
+    database["spec"]["className"] = json!(classes[index % classes.len()]);
+    let mut changes = vec![[
+        "Protected",
+        "True",
+        "BackedUp",
+        "the latest backup is current",
+    ]];
+    if number % 10 == 3 {
+        let problem @ [_, _, reason, message] = PROBLEMS[index / 10 % PROBLEMS.len()];
+        database["status"]["summary"] = json!(format!("{reason}: {message}"));
+        changes.push(problem);
+    }
+    let now = database["status"]["conditions"][0]["lastTransitionTime"].clone();
+    database["status"]["backup"] = json!({"lastBackupTime": now});
+    if let Some(conditions) = database["status"]["conditions"].as_array_mut() {
+        for [kind, status, reason, message] in changes {
+            conditions.retain(|it| it["type"] != kind);
+            conditions.push(json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": now}));
+        }
+    }
+    database
 }
 
 fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()> {
@@ -133,7 +196,10 @@ fn measure(hub: &Site, Arguments { sites, databases }: &Arguments) -> Result<()>
         started.elapsed().as_millis(),
         "ms for kubectl get databases -A at one site",
     );
-    browser::run("load.js", &json!({"page": hub.page()?, "dba": hub.dba()?}))?;
+    browser::run(
+        "load.js",
+        &json!({"console": hub.console()?, "dba": hub.dba()?}),
+    )?;
     let whole = || {
         kubectl
             .command(&["get", "fleetdatabases", "-A", "--sort-by=.spec.site"])
@@ -165,7 +231,7 @@ struct Reading {
 
 impl Reading {
     fn take(hub: &Site) -> Result<Self> {
-        let pod = hub.kubectl(HUB).list("pods", "")?.pop().context("no hub")?;
+        let pod = hub.leading_hub_pod()?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let path = format!(
             "/api/v1/namespaces/{HUB}/pods/{}:8080/proxy/metrics",
@@ -183,11 +249,7 @@ impl Reading {
         let read = |pid: &str, file: &str| {
             std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
         };
-        let hubs = capture(Command::new("pgrep").args(["-x", "backlot-hub"]))?;
-        let pid = hubs
-            .lines()
-            .find(|it| read(it, "cgroup").contains(&text(&pod["metadata"]["uid"])))
-            .context("no process")?;
+        let pid = &hub_process(&pod)?;
         let (status, stat) = (read(pid, "status"), read(pid, "stat"));
         let kib = |name| {
             status

@@ -302,6 +302,8 @@ fn print_end(timeline: &Timeline, target: &Target, databases: &[Database]) -> Re
     println!("  kubectl -n {NAMESPACE} describe db {first}");
     println!("  kubectl explain db.spec");
     println!("  kubectl get databaseclasses");
+    println!("To open the console in a browser:");
+    println!("  cargo run --quiet --bin backlot -- ui");
     println!("Remove everything: {}", target.removal);
     Ok(())
 }

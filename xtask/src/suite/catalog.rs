@@ -14,10 +14,11 @@ use crate::e2e::{self, Scope};
 const BUILD: &str = "*Cargo.toml Cargo.lock rust-toolchain.toml .cargo";
 /// `images/shared` is absent, because an image's links to shared files are hashed by content.
 const PRODUCT: &str = "crates/*/src/* test/testkit/src xtask/src/image standard/sdk";
-const CONFORMANCE: &str = ":!crates/hub/src :!crates/cli/src :!crates/preview/src :!crates/reaper/src \
+const CONFORMANCE: &str = ":!crates/hub/src :!crates/cli/src :!crates/client/src :!crates/console/src \
+                           :!crates/reaper/src \
                            :!images/*/test/applications* :!images/*/test/configurations.json \
                            :!images/*/test/source* images/extra.sh dev/images";
-const END_TO_END: &str = "deploy dev examples e2e/src e2e/browser e2e/fixtures xtask/src/e2e.rs xtask/src/install* \
+const END_TO_END: &str = "crates/console/assets deploy dev examples e2e/src e2e/browser e2e/fixtures xtask/src/e2e.rs xtask/src/install* \
                           :!crates/conform/src";
 
 /// One command whose exit code is its result.

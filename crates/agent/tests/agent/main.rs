@@ -6,6 +6,7 @@ mod client;
 mod container;
 mod elections;
 mod faults;
+mod fuzz;
 mod hangs;
 mod lifecycle;
 mod manual_call;

@@ -28,7 +28,8 @@ pub struct StoreAccess<'a> {
 }
 
 impl<'a> StoreAccess<'a> {
-    fn offered(self) -> impl Iterator<Item = &'a Shared<BackupStore>> {
+    /// Returns the BackupStores that the namespace may use.
+    pub fn offered(self) -> impl Iterator<Item = &'a Shared<BackupStore>> {
         self.stores.iter().filter(move |store| {
             let selector = Selector::try_from(store.spec.namespace_selector.clone());
             selector.is_ok_and(|selector| selector.matches(self.labels))

@@ -137,7 +137,11 @@ fn members(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> Ve
                 .and_then(|status| status.incarnation.clone());
             Member {
                 id: record.name.clone(),
-                numeric_id: desired.manifest.ids(&group.component).min + record.ordinal,
+                numeric_id: desired
+                    .manifest
+                    .ids(&group.component)
+                    .min
+                    .saturating_add(record.ordinal),
                 name: names::dns(
                     &record.name,
                     &desired.cluster_name,

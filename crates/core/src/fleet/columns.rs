@@ -1,10 +1,10 @@
-//! Table rows shared by kubectl, the CLI and the web UI.
+//! Table rows shared by kubectl, the CLI and the console.
 
 use std::collections::BTreeMap;
 
 use backlot_api::DatabaseRollout;
 use backlot_api::database_quota::Footprint;
-use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage};
+use backlot_api::fleet::{FleetDatabase, FleetSite, FleetUsage, OperatorState};
 use backlot_api::rollout::{Phase, Target};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -17,7 +17,14 @@ pub const DATABASE: [&str; 9] = [
     "Class", "Version", "Members", "Zones", "Health", "Backup", "Verified", "Since", "Status",
 ];
 /// Column headers for [`site`].
-pub const SITE: [&str; 5] = ["Source", "State", "Since", "Databases", "Message"];
+pub const SITE: [&str; 6] = [
+    "Source",
+    "State",
+    "Since",
+    "Operator",
+    "Databases",
+    "Message",
+];
 /// Column headers for [`usage`].
 pub const USAGE: [&str; 3] = ["Member-hours", "Memory-GiB-hours", "Storage-GiB-hours"];
 /// Column headers for [`footprints`].
@@ -49,7 +56,7 @@ pub fn database(database: &FleetDatabase, now: Timestamp) -> [String; 9] {
 }
 
 /// Returns the cells of a site's row, excluding its name.
-pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
+pub fn site(site: &FleetSite, now: Timestamp) -> [String; 6] {
     let status = site.status.clone().unwrap_or_default();
     [
         format!("{:?}", site.spec.source),
@@ -60,6 +67,7 @@ pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
         }
         .to_owned(),
         age(status.last_transition_time.as_ref(), now),
+        format!("{:?}", status.operator),
         status
             .databases
             .map_or("unknown".to_owned(), |it| it.to_string()),
@@ -67,10 +75,19 @@ pub fn site(site: &FleetSite, now: Timestamp) -> [String; 5] {
     ]
 }
 
-/// Returns the warning to show with a list of Databases if the site is unreachable.
+/// Returns the warning to show with a list of Databases if the site is unreachable or its operator
+/// is down.
 pub fn warning(site: &FleetSite) -> Option<String> {
     let name = site.name_any();
-    let status = site.status.as_ref().filter(|it| !it.connected)?;
+    let status = site.status.as_ref()?;
+    if status.connected {
+        return (status.operator == OperatorState::Down).then(|| {
+            format!(
+                "the operator of site {name} is down: its databases are not repaired or backed up, \
+                 and their status is outdated"
+            )
+        });
+    }
     let since = status.last_transition_time.as_ref()?.0;
     Some(match status.databases {
         Some(_) => {

@@ -1,4 +1,4 @@
-//! Fleet filters shared by the CLI and the web UI.
+//! Fleet filters shared by the CLI and the console.
 //!
 //! Invariant: the filters are used to find problems, so a Database matches if the filtered property
 //! is unknown.

@@ -157,20 +157,43 @@ pub fn truncated(mut entry: FleetDatabase) -> FleetDatabase {
 
 /// Returns a copy of a Database's fleet summary that is marked as unreachable since the given time.
 pub fn mark_unreachable(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
+    let cause = "the site is unreachable";
+    mark_outdated(
+        entry,
+        since,
+        Health::Unreachable,
+        Reason::SiteUnreachable,
+        cause,
+    )
+}
+
+/// Returns a copy of a Database's fleet summary that is marked as outdated, because its operator
+/// has been down since the given time.
+pub fn mark_operator_down(entry: &FleetDatabase, since: Timestamp) -> FleetDatabase {
+    let cause = "the operator is down";
+    mark_outdated(entry, since, Health::Unknown, Reason::OperatorDown, cause)
+}
+
+fn mark_outdated(
+    entry: &FleetDatabase,
+    since: Timestamp,
+    health: Health,
+    reason: Reason,
+    cause: &str,
+) -> FleetDatabase {
     let mut entry = entry.clone();
     let status = entry.status.get_or_insert_default();
     status.summary = format!(
-        "the site is unreachable (since {since:.0}); the last known health was {}",
+        "{cause} (since {since:.0}); the last known health was {}",
         status.health
     );
-    status.health = Health::Unreachable;
+    status.health = health;
     for condition in &mut status.conditions {
         condition.message = format!(
             "the last known status was {}: {}",
             condition.status, condition.message
         );
-        (condition.status, condition.reason) =
-            ("Unknown".to_owned(), Reason::SiteUnreachable.to_string());
+        (condition.status, condition.reason) = ("Unknown".to_owned(), reason.to_string());
         condition.last_transition_time = Time(since);
     }
     entry

@@ -162,7 +162,7 @@ impl DesiredTls {
     /// Whether connection (binding) Secrets direct clients to use TLS, which requires that every
     /// member accepts TLS.
     pub(crate) fn is_bound(&self) -> bool {
-        self.stage >= Stage::Preferred
+        self.stage.directs_clients_to_tls()
     }
 }
 

@@ -15,6 +15,7 @@ mod elections;
 mod exposure;
 mod failover_operations;
 mod fixture;
+mod fuzz;
 mod golden;
 mod image_reports;
 mod imports;

@@ -20,6 +20,7 @@
 mod database;
 mod engines;
 mod faults;
+mod fuzz;
 mod invariants;
 mod network;
 mod random;

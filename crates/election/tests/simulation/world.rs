@@ -237,6 +237,12 @@ impl World {
         }
     }
 
+    /// Returns the event that [`Self::advance`] runs next.
+    pub fn next_event(&self) -> &Event {
+        let Reverse((_, _, place)) = self.events.peek().unwrap();
+        &self.pending[*place]
+    }
+
     /// Runs the next event.
     pub fn advance(&mut self) {
         let Reverse((at, _, place)) = self.events.pop().unwrap();

@@ -1,38 +1,40 @@
 //! Synchronizes the Databases of one managed Kubernetes cluster (site) into the hub's cache with a
 //! watch. A periodic heartbeat request detects a broken connection, which would otherwise look like
-//! an idle watch.
+//! an idle watch, and an operator that is down.
 //!
 //! Invariant: sizes are bounded per response, per entry, per namespace and per site.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use backlot_api::fleet::FleetDatabase;
 use backlot_api::{Database, DatabaseClass};
+use backlot_client::operator::Liveness;
 use backlot_core::fleet::summary;
 use backlot_core::model::names::is_dns_label;
 use backlot_kubeio::cache::Key;
-use backlot_kubeio::deadline::{WATCH_SECONDS, is_watch, with_deadlines};
+use backlot_kubeio::deadline::WATCH_SECONDS;
 use backlot_kubeio::item::Item;
 use futures::StreamExt as _;
-use http_body_util::{BodyStream, StreamBody};
-use kube::api::ListParams;
+use kube::api::{ListParams, ObjectMeta};
 use kube::client::Body;
 use kube::runtime::watcher::{Config, Error, Event, watcher};
-use kube::{Api, Client, Resource as _};
+use kube::{Api, Client, Resource};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
-use tower::BoxError;
 
+use super::limits::{self, PAGE_SIZE, Pace};
 use crate::context::Hub;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Number of Databases per list request. Kubernetes stores objects of up to 1.5 MiB, so a page of
-/// this size fits the response limit.
-const PAGE_SIZE: u32 = 10;
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// Maximum JSON size of a Database that is decoded. Only the name of a larger one is shown.
+const MAX_DATABASE_BYTES: usize = 512 << 10;
 /// Maximum JSON size of the cached Database summaries of one Kubernetes cluster, enough for about
 /// 10,000 typical Databases.
 const SITE_BYTES: usize = 20 << 20;
@@ -44,38 +46,69 @@ pub(super) async fn follow(
     hub: &Hub,
     site: &str,
     client: Client,
+    operator_namespaces: &[String],
     listed_at: &mut Option<Instant>,
 ) -> Result<Infallible> {
-    let client = with_deadlines(&bounded(hub, site, client));
-    tokio::select! {
-        heartbeat_error = heartbeats(&client) => heartbeat_error,
-        watch_error = watch(hub, site, &client, listed_at) => watch_error,
+    let client = counted(hub, site, client);
+    let requests = limits::for_requests(client.clone());
+    let pace = Arc::new(Pace::new());
+    let watching = limits::for_watching(client, Arc::clone(&pace));
+    let mut operator = Liveness::default();
+    heartbeat(&requests, &mut operator, operator_namespaces).await?;
+    // The Databases are listed again whenever the operator goes down or comes back, because that
+    // changes the summary of every one.
+    loop {
+        let state = operator.state();
+        hub.view.set_operator(site, state, operator.down_since());
+        let state_changes = async {
+            while operator.state() == state {
+                sleep(HEARTBEAT_INTERVAL).await;
+                heartbeat(&requests, &mut operator, operator_namespaces).await?;
+            }
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            changed = state_changes => changed?,
+            failed = watch(hub, site, &watching, &requests, listed_at) => {
+                pace.check()?;
+                return failed;
+            }
+        }
     }
 }
 
-async fn heartbeats(client: &Client) -> Result<Infallible> {
-    let classes = Api::<DatabaseClass>::all(client.clone());
-    let single_item = ListParams::default().limit(1);
-    loop {
-        timeout(HEARTBEAT_TIMEOUT, classes.list_metadata(&single_item))
-            .await
-            .ok()
-            .context("the site's API server is not responding")??;
-        sleep(HEARTBEAT_INTERVAL).await;
-    }
+async fn heartbeat(client: &Client, operator: &mut Liveness, namespaces: &[String]) -> Result<()> {
+    let requests = async {
+        // A missing permission is an error here, but not in the check of the operator.
+        let classes = Api::<DatabaseClass>::all(client.clone());
+        classes
+            .list_metadata(&ListParams::default().limit(1))
+            .await?;
+        operator.check(client, namespaces).await
+    };
+    let outcome = timeout(HEARTBEAT_TIMEOUT, requests).await;
+    Ok(outcome
+        .ok()
+        .context("the site's API server is not responding")??)
 }
 
 async fn watch(
     hub: &Hub,
     site: &str,
-    client: &Client,
+    watching: &Client,
+    requests: &Client,
     listed_at: &mut Option<Instant>,
 ) -> Result<Infallible> {
     let config = Config::default()
         .timeout(WATCH_SECONDS)
         .page_size(PAGE_SIZE);
-    let mut events = watcher(Api::<Item<Database>>::all(client.clone()), config).boxed();
+    let mut events = watcher(Api::<Undecoded>::all(watching.clone()), config).boxed();
     let view = &hub.view;
+    let down_since = view.operator_down_since(site);
+    let current = |entry: FleetDatabase| match down_since {
+        Some(since) => summary::mark_operator_down(&entry, since),
+        None => entry,
+    };
     let mut budget = Budget::default();
     let mut initial_list = BTreeMap::new();
     loop {
@@ -87,20 +120,20 @@ async fn watch(
         {
             Event::Init => budget = Budget::default(),
             Event::InitApply(item) => {
-                let entry = budget.admit(entry(site, &item)?)?;
+                let entry = current(budget.admit(entry(site, &item)?)?);
                 initial_list.insert(Key::of(&entry), entry);
             }
             Event::InitDone => {
                 view.connect(
                     site,
-                    client.clone(),
+                    requests.clone(),
                     std::mem::take(&mut initial_list).into_values().collect(),
                 );
                 listed_at.get_or_insert(Instant::now());
                 tracing::info!(site, "connected");
             }
             Event::Apply(item) => {
-                view.put_database(budget.admit(entry(site, &item)?)?);
+                view.put_database(current(budget.admit(entry(site, &item)?)?));
                 view.edit_site(site, |it| it.databases = Some(budget.sizes.len()));
             }
             Event::Delete(item) => {
@@ -122,7 +155,72 @@ fn cause(error: Error) -> anyhow::Error {
     }
 }
 
-fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
+/// A Database of which only the identity has been decoded, so that a page of them takes no more
+/// memory than its JSON.
+#[derive(Clone, Debug)]
+struct Undecoded {
+    metadata: ObjectMeta,
+    json: Box<RawValue>,
+}
+
+impl<'de> Deserialize<'de> for Undecoded {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Object {
+            metadata: Identity,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Identity {
+            name: Option<String>,
+            namespace: Option<String>,
+            uid: Option<String>,
+            resource_version: Option<String>,
+        }
+        let json = Box::<RawValue>::deserialize(deserializer)?;
+        let Object { metadata } =
+            serde_json::from_str(json.get()).map_err(serde::de::Error::custom)?;
+        let metadata = ObjectMeta {
+            name: metadata.name,
+            namespace: metadata.namespace,
+            uid: metadata.uid,
+            resource_version: metadata.resource_version,
+            ..ObjectMeta::default()
+        };
+        Ok(Self { metadata, json })
+    }
+}
+
+impl Resource for Undecoded {
+    type DynamicType = ();
+    type Scope = <Database as Resource>::Scope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        Database::kind(&())
+    }
+
+    fn group((): &()) -> Cow<'_, str> {
+        Database::group(&())
+    }
+
+    fn version((): &()) -> Cow<'_, str> {
+        Database::version(&())
+    }
+
+    fn plural((): &()) -> Cow<'_, str> {
+        Database::plural(&())
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}
+
+fn entry(site: &str, item: &Undecoded) -> Result<FleetDatabase> {
     // Names become part of URL paths, and a name with a dot could impersonate another site's
     // Database.
     let key = Key::of(item);
@@ -130,6 +228,13 @@ fn entry(site: &str, item: &Item<Database>) -> Result<FleetDatabase> {
         is_dns_label(&key.namespace) && is_dns_label(&key.name),
         "the site's API server returned the name {key}, which is not a valid Database name"
     );
+    if item.json.get().len() > MAX_DATABASE_BYTES {
+        return Ok(summary::truncated(summary::unreadable(
+            site,
+            &item.metadata,
+        )));
+    }
+    let item: Item<Database> = serde_json::from_str(item.json.get())?;
     Ok(item.0.as_ref().map_or_else(
         |_| summary::unreadable(site, item.meta()),
         |it| summary::of(site, it),
@@ -178,8 +283,8 @@ impl Budget {
     }
 }
 
-/// Wraps a client to count its requests and to reject oversized responses and watch events.
-fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
+/// Wraps a client to count its requests.
+fn counted(hub: &Hub, site: &str, client: Client) -> Client {
     let requests = hub.metrics.requests.clone();
     let site = site.to_owned();
     let service = tower::service_fn(move |request: http::Request<Body>| {
@@ -190,30 +295,7 @@ fn bounded(hub: &Hub, site: &str, client: Client) -> Client {
             ])
             .inc();
         let client = client.clone();
-        async move {
-            let is_watch = is_watch(&request);
-            let mut bytes = 0;
-            let (head, body) = client.send(request).await?.into_parts();
-            let has_lines = is_watch && head.status.is_success();
-            let frames = BodyStream::new(body).map(move |frame| {
-                let frame = frame?;
-                let data = frame.data_ref().map_or(&[][..], |it| it);
-                bytes = data.len()
-                    + if has_lines && data.contains(&b'\n') {
-                        0
-                    } else {
-                        bytes
-                    };
-                (bytes <= MAX_RESPONSE_BYTES)
-                    .then_some(frame)
-                    .ok_or_else(|| {
-                        BoxError::from(
-                            "the response from the managed Kubernetes cluster is too large",
-                        )
-                    })
-            });
-            Ok::<_, kube::Error>(http::Response::from_parts(head, StreamBody::new(frames)))
-        }
+        async move { client.send(request).await }
     });
     Client::new(service, "default")
 }

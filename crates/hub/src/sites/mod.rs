@@ -8,6 +8,7 @@
 mod credentials;
 mod follow;
 mod inventory;
+mod limits;
 pub mod tunnel;
 
 use backlot_kubeio::errors::describe;
@@ -31,6 +32,8 @@ use tunnel::Tunnels;
 /// is marked unreachable, because credentials expire and load balancers close connections.
 const STABLE_CONNECTION_AGE: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
+/// How long a site stays disconnected after it has sent too much.
+const FLOODING_PAUSE: Duration = Duration::from_mins(1);
 
 struct Sites {
     hub: Arc<Hub>,
@@ -98,7 +101,8 @@ impl Sites {
         loop {
             let mut listed_at = None;
             let Err(error) = Box::pin(self.connect_once(&site, &connection, &mut listed_at)).await;
-            if listed_at.is_some_and(|at| at.elapsed() >= STABLE_CONNECTION_AGE) {
+            let is_flooding = error.is::<limits::Flooding>();
+            if !is_flooding && listed_at.is_some_and(|at| at.elapsed() >= STABLE_CONNECTION_AGE) {
                 backoff = Duration::ZERO;
                 continue;
             }
@@ -111,6 +115,9 @@ impl Sites {
                 "site is unreachable"
             );
             self.hub.view.disconnect(&site, &message);
+            if is_flooding {
+                sleep(FLOODING_PAUSE).await;
+            }
             // Retry quickly, because a site can open a tunnel only while the hub is waiting for
             // one.
             let max_backoff = if matches!(connection, Connection::DialIn { .. }) {
@@ -144,7 +151,9 @@ impl Sites {
             }
             Connection::Invalid { message, .. } => bail!("{message}"),
         };
-        let followed = timeout(lifetime, follow::follow(&self.hub, site, client, listed_at)).await;
+        let namespaces = &self.settings.operator_namespaces;
+        let following = follow::follow(&self.hub, site, client, namespaces, listed_at);
+        let followed = timeout(lifetime, following).await;
         followed.ok().context(
             "the credentials from the site's credential plugin expire too soon; \
                 configure the plugin to issue longer-lived credentials",

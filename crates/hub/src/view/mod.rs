@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use backlot_api::fleet::{
-    FleetDatabase, FleetSite, FleetSiteSpec, FleetSiteStatus, FleetUsage, Source,
+    FleetDatabase, FleetSite, FleetSiteSpec, FleetSiteStatus, FleetUsage, OperatorState, Source,
 };
 use backlot_core::fleet::rollout::Fleet;
 use backlot_core::fleet::summary;
@@ -36,17 +36,20 @@ pub struct View {
     /// Clients of the connected sites (managed Kubernetes clusters). The lock is held while a site
     /// connects or disconnects, so that [`Self::fleet`] observes the change atomically.
     clients: Mutex<BTreeMap<String, Client>>,
+    /// The sites whose operator is down, each with the time since which it has been.
+    operators_down: Mutex<BTreeMap<String, Timestamp>>,
 }
 
 impl View {
-    /// Returns a snapshot of the sites (managed Kubernetes clusters) and their Databases.
+    /// Returns a snapshot of the sites (managed Kubernetes clusters) and their Databases. A site
+    /// whose operator is down counts as unreachable, because it can neither apply nor report changes.
     pub(crate) fn fleet(&self) -> Fleet {
         let _guard = self.clients();
         let connected_since = |site: &FleetSite| {
             Some(
                 site.status
                     .as_ref()
-                    .filter(|it| it.connected)?
+                    .filter(|it| it.connected && it.operator != OperatorState::Down)?
                     .last_transition_time
                     .as_ref()?
                     .0,
@@ -113,6 +116,7 @@ impl View {
     pub(crate) fn remove_site(&self, site: &str) {
         let mut clients = self.clients();
         clients.remove(site);
+        self.operators_down().remove(site);
         self.sites.remove(Key::global(site));
         self.databases.replace(site, []);
     }
@@ -151,10 +155,41 @@ impl View {
         }
         self.edit_site(site, |it| {
             (it.connected, it.message) = (false, Some(summary::sanitize_line(message)));
+            it.operator = OperatorState::Unknown;
             it.last_transition_time = was_connected
                 .then_some(Time(now))
                 .or(it.last_transition_time.take());
         });
+    }
+
+    /// Records the state of a site's operator. `down_since` is set if it is down.
+    pub(crate) fn set_operator(
+        &self,
+        site: &str,
+        state: OperatorState,
+        down_since: Option<Timestamp>,
+    ) {
+        let was_down = match down_since {
+            Some(since) => self.operators_down().insert(site.to_owned(), since),
+            None => self.operators_down().remove(site),
+        };
+        self.edit_site(site, |it| {
+            it.operator = state;
+            // A rollout's soak time must not include the time in which nothing was reported.
+            if it.connected && was_down.is_some() != down_since.is_some() {
+                it.last_transition_time = Some(Time(now()));
+            }
+        });
+    }
+
+    pub(crate) fn operator_down_since(&self, site: &str) -> Option<Timestamp> {
+        self.operators_down().get(site).copied()
+    }
+
+    fn operators_down(&self) -> MutexGuard<'_, BTreeMap<String, Timestamp>> {
+        self.operators_down
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn put_database(&self, database: FleetDatabase) {

@@ -3,8 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod api;
+mod console;
+mod hostile;
 mod links;
-mod page;
 mod sites;
 mod world;
 mod writes;

@@ -22,3 +22,4 @@ mod rejected_writes;
 mod repairs;
 mod takeover;
 mod world;
+mod wrong_specs;

@@ -63,6 +63,10 @@ impl Manifest {
         if self.stop.sequence.is_empty() {
             errors.add("stop.sequence", "is empty; specify at least one signal");
         }
+        let stop_steps = self.stop.sequence.iter();
+        if stop_steps.map(|it| u64::from(it.seconds)).sum::<u64>() > 86_400 {
+            errors.add("stop.sequence", "must take at most 86400 seconds in total");
+        }
         if self.poll.seconds == 0 {
             errors.add("poll.seconds", "must be at least 1");
         }
@@ -194,6 +198,12 @@ impl Manifest {
             }
             // The engine identifies members by numeric ID, so IDs must be unique in its cluster.
             let ids = self.ids(&component.name);
+            if ids.min > ids.max {
+                errors.add(
+                    format!("{field}.ids"),
+                    "`min` must not exceed `max`".to_owned(),
+                );
+            }
             let overlaps = |other: &&Component| {
                 let others = self.ids(&other.name);
                 ids.min <= others.max && others.min <= ids.max

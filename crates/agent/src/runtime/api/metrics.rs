@@ -3,13 +3,15 @@
 //! Invariant: label values are constants or come from the manifest.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
+use std::time::Duration;
 
 use backlot_standard::status::EnginePhase;
 
-use crate::process;
+use crate::paths::Paths;
 use crate::runtime::Runtime;
 use crate::runtime::state::Usage;
+use crate::{cgroup, process};
 
 impl Runtime {
     /// Renders the metrics in the Prometheus text format.
@@ -40,7 +42,7 @@ impl Runtime {
             "Replication position, in an engine-specific unit.",
             position,
         );
-        text + &memory(self) + &volumes(&state.usage)
+        text + &memory(self) + &container_usage(&self.settings.paths) + &volumes(&state.usage)
     }
 
     /// Name, help text and value of the metrics that every member always exports.
@@ -108,7 +110,11 @@ impl Runtime {
 }
 
 /// Formats a metric with one sample per label set. Names ending in `_total` are counters.
-fn metric(name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) -> String {
+fn metric(
+    name: &str,
+    help: &str,
+    values: impl IntoIterator<Item = (String, impl Display)>,
+) -> String {
     let kind = if name.ends_with("_total") {
         "counter"
     } else {
@@ -135,6 +141,19 @@ fn memory(runtime: &Runtime) -> String {
         )
     });
     lines.concat()
+}
+
+fn container_usage(paths: &Paths) -> String {
+    let cpu = cgroup::cpu_microseconds(paths).map(Duration::from_micros);
+    metric(
+        "member_cpu_seconds_total",
+        "CPU time that the member's container has used, in seconds.",
+        cpu.map(|it| (String::new(), it.as_secs_f64())),
+    ) + &metric(
+        "member_memory_working_set_bytes",
+        "Working set of the member's container, in bytes.",
+        cgroup::memory_used(paths).map(|it| (String::new(), it)),
+    )
 }
 
 fn volumes(usage: &BTreeMap<String, Usage>) -> String {

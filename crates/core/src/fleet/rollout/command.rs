@@ -1,4 +1,4 @@
-//! Commands that control a DatabaseRollout from the CLI or the web UI.
+//! Commands that control a DatabaseRollout from the CLI or the console.
 
 use backlot_api::DatabaseRollout;
 use backlot_api::Reason;

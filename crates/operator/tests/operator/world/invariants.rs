@@ -126,8 +126,8 @@ pub fn check_writes(before: &Listing, after: &Listing, writes: &[Recorded], memb
                 other => panic!("{other} {name} is not the operator's to delete"),
             }
         }
-        let is_inheritance = updates_inherited_metadata(write.body.as_ref());
-        if plural == "pods" && write.method != Method::DELETE && !is_inheritance {
+        let is_metadata = updates_own_metadata(write.body.as_ref());
+        if plural == "pods" && write.method != Method::DELETE && !is_metadata {
             assert_eq!(write.method, Method::POST, "pod {name} is changed");
         }
         if plural == "persistentvolumes" {
@@ -396,11 +396,11 @@ pub fn check_members(now: &Listing, members: &FakeMembers, max_down: usize) {
 }
 
 /// Whether the request `body` only updates an object's inherited labels and annotations.
-fn updates_inherited_metadata(body: Option<&serde_json::Value>) -> bool {
+fn updates_own_metadata(body: Option<&serde_json::Value>) -> bool {
     body.is_some_and(|body| {
         body.as_object().is_some_and(|fields| fields.len() == 1)
-            && body["metadata"]["annotations"]
-                .get(labels::INHERITED)
-                .is_some()
+            && [labels::INHERITED, labels::ROTATION]
+                .iter()
+                .any(|key| body["metadata"]["annotations"].get(key).is_some())
     })
 }

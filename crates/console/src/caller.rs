@@ -1,0 +1,96 @@
+//! The state of the console, and the user of one request.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::response::{IntoResponse as _, Response};
+use backlot_api::fleet::Address;
+use backlot_core::model::names::is_dns_label;
+use http::request::Parts;
+use kube::Client;
+use maud::{Markup, html};
+
+use crate::auth::Authenticator;
+use crate::backend::{Backend, Purpose, Scope, User};
+use crate::failure::Failure;
+use crate::html::layout::{self, Page};
+use crate::prometheus::Prometheus;
+
+/// The configuration of a console.
+pub struct Console {
+    /// The source of Databases.
+    pub backend: Arc<dyn Backend>,
+    /// How users are identified.
+    pub authenticator: Authenticator,
+    /// The source of graphs. Without it, graphs show only the values since the page was opened.
+    pub prometheus: Option<Prometheus>,
+}
+
+/// The authenticated user of a request.
+pub(crate) struct Caller {
+    pub console: Arc<Console>,
+    pub user: User,
+    pub scope: Box<dyn Scope>,
+    can_sign_out: bool,
+}
+
+impl FromRequestParts<Arc<Console>> for Caller {
+    type Rejection = Response;
+
+    async fn from_request_parts(
+        parts: &mut Parts,
+        console: &Arc<Console>,
+    ) -> Result<Self, Response> {
+        let (user, can_sign_out) = console.authenticator.identify(&parts.headers).await?;
+        let scope = Arc::clone(&console.backend).scope(&user);
+        Ok(Self {
+            console: Arc::clone(console),
+            scope: scope.map_err(Failure::into_response)?,
+            user,
+            can_sign_out,
+        })
+    }
+}
+
+impl Caller {
+    pub fn is_hub(&self) -> bool {
+        self.console.backend.is_hub()
+    }
+
+    /// Returns a client for the Database's cluster if the user may use it for `purpose`.
+    pub async fn client(&self, purpose: Purpose, at: &Address) -> Result<Client, Failure> {
+        // The names become part of URL paths and of Prometheus queries.
+        let names = [&at.site, &at.namespace, &at.name];
+        if let Some(name) = names.into_iter().find(|it| !is_dns_label(it)) {
+            return Err(Failure::bad_request(format!(
+                "`{name}` is not a valid name: use a-z, 0-9 and -"
+            )));
+        }
+        self.scope.client(purpose, at).await
+    }
+
+    /// Returns the name of a Database as users know it: with its site only if there are several.
+    pub fn name_of(&self, at: &Address) -> String {
+        if self.is_hub() {
+            at.to_string()
+        } else {
+            format!("{}/{}", at.namespace, at.name)
+        }
+    }
+
+    /// Returns a link to the page of a Database.
+    pub fn link(&self, at: &Address) -> Markup {
+        html! { a href=(layout::path(at)) { (self.name_of(at)) } }
+    }
+
+    pub fn page(&self, title: &str, content: &Markup) -> Page {
+        let header = html! {
+            (layout::navigation(title, self.is_hub()))
+            form.account method="post" action="/sign-out" {
+                span { (self.user.name()) }
+                @if self.can_sign_out { button { "Sign out" } }
+            }
+        };
+        layout::page(title, &header, content)
+    }
+}

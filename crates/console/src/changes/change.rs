@@ -1,0 +1,128 @@
+//! The definition of a change to an existing Database, and the state from which it is derived.
+
+use backlot_api::{BackupStore, DatabaseBackup, DatabaseOperation, Shared};
+use backlot_client::class::{Class, backup_stores};
+use backlot_client::manifests;
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::dialog::{Form, REQUEST_ID};
+use super::proposal::{Proposal, Write};
+use crate::backend::Purpose;
+use crate::failure::Failure;
+use crate::html::fields::FormValues;
+use crate::html::layout::path;
+use crate::subject::Subject;
+
+/// Something that a user can do with a Database.
+pub struct Change {
+    /// The last segment of the change's URL.
+    pub path: &'static str,
+    pub label: &'static str,
+    pub purpose: Purpose,
+    /// Whether the change is possible in the Database's state.
+    pub applies: fn(&Subject) -> bool,
+    /// Builds the form, given the values of the request.
+    pub form: fn(&Context, &FormValues) -> Result<Form, Failure>,
+    pub propose: fn(&Context, &FormValues) -> Result<Proposal, Failure>,
+}
+
+/// The `form` of a change that has no parameters.
+#[expect(clippy::unnecessary_wraps, reason = "the signature of `Change::form`")]
+pub fn no_form(_: &Context, _: &FormValues) -> Result<Form, Failure> {
+    Ok(Form::default())
+}
+
+/// Whether the members of the Database are supposed to run.
+pub fn is_running(subject: &Subject) -> bool {
+    !subject.database.spec.stopped && subject.database.metadata.deletion_timestamp.is_none()
+}
+
+/// A Database and its related objects. A failure to read one of them affects only the changes that
+/// need it, so a Database with a broken class can still be deleted.
+pub struct Context {
+    pub subject: Subject,
+    class: Result<Class, Failure>,
+    backups: Result<Vec<DatabaseBackup>, Failure>,
+    operations: Result<Vec<DatabaseOperation>, Failure>,
+    stores: Result<Vec<Shared<BackupStore>>, Failure>,
+}
+
+impl Context {
+    pub async fn load(subject: Subject) -> Self {
+        let (class, backups, operations, stores) = tokio::join!(
+            Class::of(&subject.client, &subject.database),
+            subject.backups(),
+            subject.operations(),
+            backup_stores(&subject.client, &subject.at.namespace),
+        );
+        Self {
+            class: class.map_err(Failure::from),
+            stores: stores.map_err(Failure::from),
+            subject,
+            backups,
+            operations,
+        }
+    }
+
+    pub fn class(&self) -> Result<&Class, Failure> {
+        self.class.as_ref().map_err(Failure::clone)
+    }
+
+    pub fn backups(&self) -> Result<&[DatabaseBackup], Failure> {
+        self.backups.as_deref().map_err(Failure::clone)
+    }
+
+    pub fn operations(&self) -> Result<&[DatabaseOperation], Failure> {
+        self.operations.as_deref().map_err(Failure::clone)
+    }
+
+    pub fn stores(&self) -> Result<&[Shared<BackupStore>], Failure> {
+        self.stores.as_deref().map_err(Failure::clone)
+    }
+
+    /// Identifies the Database, its spec and its data. A change is applied only to the revision for
+    /// which its form was shown.
+    pub fn revision(&self) -> String {
+        let Subject {
+            database, status, ..
+        } = &self.subject;
+        format!(
+            "{}/{}/{}",
+            database.uid().unwrap_or_default(),
+            database.metadata.generation.unwrap_or_default(),
+            status.cluster_uid.as_deref().unwrap_or_default()
+        )
+    }
+
+    /// Proposes a write, after which the user returns to the Database's page.
+    pub fn propose(&self, write: Write) -> Proposal {
+        Proposal::new(write, path(&self.subject.at))
+    }
+
+    /// Proposes a merge patch of the Database.
+    pub fn patch(&self, patch: Value) -> Proposal {
+        let current = json!(self.subject.database);
+        self.propose(Write::Patch { current, patch })
+    }
+
+    /// Proposes a DatabaseOperation or DatabaseBackup. Its name is fixed when the form is shown, so
+    /// submitting the form twice creates it once.
+    pub fn request(
+        &self,
+        kind: &str,
+        verb: &str,
+        values: &FormValues,
+        mut spec: Value,
+    ) -> Proposal {
+        let at = &self.subject.at;
+        spec["databaseName"] = json!(at.name);
+        let name = format!("{}-{verb}-{}", at.name, values.get(REQUEST_ID));
+        self.propose(Write::Create(manifests::object(
+            kind,
+            &at.namespace,
+            &name,
+            spec,
+        )))
+    }
+}

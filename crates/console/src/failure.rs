@@ -1,0 +1,58 @@
+//! The error type of console requests.
+
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
+
+/// An HTTP status code and a message for the user.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    /// The status code of the response.
+    pub code: StatusCode,
+    /// The problem and the next step.
+    pub message: String,
+}
+
+impl Failure {
+    /// Creates a failure with the given status code.
+    pub fn new(code: StatusCode, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { code, message }
+    }
+
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    pub(crate) fn not_found() -> Self {
+        Self::new(StatusCode::NOT_FOUND, "This page does not exist.")
+    }
+}
+
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        let (code, message) = backlot_kubeio::errors::relay(error);
+        Self { code, message }
+    }
+}
+
+impl From<backlot_client::Error> for Failure {
+    fn from(error: backlot_client::Error) -> Self {
+        match error {
+            backlot_client::Error::Invalid(message) => Self::bad_request(message),
+            backlot_client::Error::Kubernetes(error) => error.into(),
+        }
+    }
+}
+
+impl From<serde_json::Error> for Failure {
+    fn from(error: serde_json::Error) -> Self {
+        Self::bad_request(error.to_string())
+    }
+}
+
+impl IntoResponse for Failure {
+    /// Stores the failure in the response extensions, from which the router renders the page.
+    fn into_response(self) -> Response {
+        (self.code, axum::Extension(self)).into_response()
+    }
+}

@@ -1,0 +1,183 @@
+//! What needs attention about a Database, and what to do about it.
+//!
+//! The remedies are generated from the tables in `docs/troubleshooting`, so that the console and
+//! the documentation give the same advice.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use backlot_api::Reason;
+use backlot_api::fleet::{FleetDatabase, Health};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+/// The kinds of problems, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Unavailable,
+    Unreachable,
+    Unknown,
+    Degraded,
+    Unprotected,
+    Refused,
+    Waiting,
+    NoBackups,
+    Outdated,
+}
+
+impl Kind {
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Unavailable => "Clients cannot write",
+            Self::Unreachable => "The site is unreachable",
+            Self::Unknown => "The status is not current",
+            Self::Degraded => "Degraded",
+            Self::Unprotected => "Backups are not working",
+            Self::Refused => "The spec was refused",
+            Self::Waiting => "A change is waiting",
+            Self::NoBackups => "No backups are scheduled",
+            Self::Outdated => "The version is outdated",
+        }
+    }
+
+    /// Returns the severity, with the names that the chart's alerts use.
+    pub fn severity(self) -> &'static str {
+        match self {
+            Self::Unavailable | Self::Unreachable => "Critical",
+            Self::Unknown | Self::Degraded | Self::Unprotected | Self::Refused => "Warning",
+            Self::Waiting | Self::NoBackups | Self::Outdated => "Info",
+        }
+    }
+
+    /// Returns the remedy for reasons that the troubleshooting guide does not list.
+    fn default_remedy(self) -> &'static str {
+        match self {
+            Self::Unavailable | Self::Degraded => {
+                "Open the database, and read the logs and events of the members that are not ready."
+            }
+            Self::Unreachable => {
+                "Read the hub's error in the table of sites, and restore the connection."
+            }
+            Self::Unknown => {
+                "If this persists, check the log of the operator, and that it watches this namespace."
+            }
+            Self::Unprotected => {
+                "Open the backups of the database, and fix the error of the latest one."
+            }
+            Self::Refused => {
+                "Correct the field that the message names. Until then, the previous spec stays in effect."
+            }
+            Self::Waiting => "Open the database to review the pending plan.",
+            Self::NoBackups => "Open the backups of the database, and choose Schedule backups.",
+            Self::Outdated => "Open the database, and choose Upgrade.",
+        }
+    }
+}
+
+/// One problem of one Database.
+pub struct Problem {
+    pub kind: Kind,
+    /// The most specific reason that has a remedy, or else that of the condition. May be empty.
+    pub reason: String,
+    pub message: String,
+}
+
+impl Problem {
+    /// Identifies the problems that have the same remedy.
+    pub fn id(&self) -> String {
+        match &*self.reason {
+            "" => format!("{:?}", self.kind),
+            reason => format!("{:?}.{reason}", self.kind),
+        }
+    }
+
+    pub fn remedy(&self) -> Markup {
+        // For these kinds, the guide describes other tools than the console.
+        let listed = remedy(&self.reason)
+            .filter(|_| ![Kind::Unreachable, Kind::Outdated].contains(&self.kind));
+        listed.unwrap_or_else(|| html! { (self.kind.default_remedy()) })
+    }
+}
+
+/// Returns the problems of a Database, worst first.
+pub fn of(database: &FleetDatabase) -> Vec<Problem> {
+    let state = database.state();
+    let problem = |kind, condition: Option<&Condition>| Problem {
+        kind,
+        reason: condition.map(specific_reason).unwrap_or_default(),
+        message: condition.map_or(&state.summary, |it| &it.message).clone(),
+    };
+    let from = |kind, condition| Some(problem(kind, database.condition(condition)));
+    let of_health = match state.health {
+        Health::Unreachable => return vec![problem(Kind::Unreachable, None)],
+        Health::Unknown => {
+            // The conditions are outdated, unless they report the cause.
+            let cause = state
+                .conditions
+                .iter()
+                .find(|it| it.reason == Reason::OperatorDown);
+            let message = state.summary.clone();
+            return vec![Problem {
+                message,
+                ..problem(Kind::Unknown, cause)
+            }];
+        }
+        Health::Unavailable => from(Kind::Unavailable, "Available"),
+        Health::Degraded => from(Kind::Degraded, "Degraded"),
+        Health::Refused => from(Kind::Refused, "Ready"),
+        Health::Waiting => from(Kind::Waiting, "Progressing"),
+        Health::Progressing | Health::Paused | Health::Stopped | Health::Ready => None,
+    };
+    let failed = |kind, name| {
+        let condition = database.condition(name).filter(|it| it.status == "False");
+        // The first backup starts as soon as a new Database is ready.
+        let condition = condition.filter(|it| it.reason != Reason::NoBackupYet);
+        condition.map(|it| problem(kind, Some(it)))
+    };
+    let is_ready = state.health == Health::Ready;
+    let no_backups = (is_ready && database.condition("Protected").is_none()).then(|| Problem {
+        message: "The data cannot be restored if it is deleted or corrupted.".to_owned(),
+        ..problem(Kind::NoBackups, None)
+    });
+    let outdated = failed(Kind::Outdated, "UpToDate").filter(|_| is_ready);
+    let all = [
+        of_health,
+        failed(Kind::Unprotected, "Protected"),
+        no_backups,
+        outdated,
+    ];
+    let mut all: Vec<_> = all.into_iter().flatten().collect();
+    all.sort_by_key(|it| it.kind);
+    all
+}
+
+/// `MembersNotReady` has no remedy of its own. Its message lists the reason of each member.
+fn specific_reason(condition: &Condition) -> String {
+    let mut words = condition.message.split(|it: char| !it.is_alphanumeric());
+    let is_summary = condition.reason == Reason::MembersNotReady;
+    let of_member = words.find(|it| is_summary && REMEDIES.contains_key(*it));
+    of_member.unwrap_or(&condition.reason).to_owned()
+}
+
+#[derive(Deserialize)]
+struct Remedy {
+    /// Plain text, with code between backticks.
+    action: String,
+    /// File name in `docs/troubleshooting`.
+    page: String,
+}
+
+static REMEDIES: LazyLock<BTreeMap<String, Remedy>> =
+    LazyLock::new(|| serde_json::from_str(include_str!("remedies.json")).unwrap_or_default());
+
+/// Returns the advice of the troubleshooting guide for a reason, with a link to the guide.
+pub fn remedy(reason: &str) -> Option<Markup> {
+    let Remedy { action, page } = REMEDIES.get(reason)?;
+    Some(html! {
+        @for (index, part) in action.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+        " " a href={ (env!("CARGO_PKG_REPOSITORY")) "/blob/main/docs/troubleshooting/" (page) } { "Troubleshooting guide" }
+    })
+}

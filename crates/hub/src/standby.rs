@@ -1,0 +1,91 @@
+//! A replica that is not the leader forwards its connections to the leader (ADR 82).
+//!
+//! Tunnels, sessions and watch revisions exist in one process. Forwarding at the TCP level keeps
+//! them there and preserves client certificates, while every replica is a ready Service endpoint.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// Maximum number of forwarded connections per port.
+const MAX_CONNECTIONS: usize = 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Forwards the connections of `listener` to `port` at the host of `leader`, which is an
+/// `address:port`. While no leader is known, new connections wait in the listen queue. Forwarded
+/// connections are closed when the leader changes or this future is dropped.
+pub async fn forward(
+    listener: &TcpListener,
+    port: u16,
+    mut leader: watch::Receiver<Option<String>>,
+) -> Infallible {
+    let (mut connections, mut connected_to) = (JoinSet::new(), None::<IpAddr>);
+    loop {
+        let address = leader
+            .borrow_and_update()
+            .as_ref()
+            .and_then(|it| it.parse().ok());
+        let host = address.as_ref().map(SocketAddr::ip);
+        // One failed probe of the leader is no reason to close the tunnels.
+        if host.is_some() && host != connected_to {
+            (connections, connected_to) = (JoinSet::new(), host);
+        }
+        tokio::select! {
+            Ok(()) = leader.changed() => {}
+            Some(_) = connections.join_next() => {}
+            accepted = listener.accept(), if host.is_some() => match (accepted, host) {
+                (Ok((client, _)), Some(host)) if connections.len() < MAX_CONNECTIONS => {
+                    connections.spawn(relay(client, SocketAddr::new(host, port)));
+                }
+                // Back off, because the process has too many open connections.
+                _ => sleep(Duration::from_millis(100)).await,
+            },
+            else => std::future::pending::<()>().await,
+        }
+    }
+}
+
+async fn relay(mut client: TcpStream, leader: SocketAddr) -> std::io::Result<()> {
+    let mut upstream = timeout(CONNECT_TIMEOUT, TcpStream::connect(leader)).await??;
+    client.set_nodelay(true)?;
+    upstream.set_nodelay(true)?;
+    copy_bidirectional(&mut client, &mut upstream)
+        .await
+        .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_wait_for_a_leader_and_end_only_when_another_one_takes_over() {
+        let own = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(own.local_addr().unwrap()).await.unwrap();
+        let (leader, receiver) = watch::channel(None);
+        let port = first.local_addr().unwrap().port();
+        tokio::spawn(async move { forward(&own, port, receiver).await });
+
+        client.write_u8(1).await.unwrap();
+        leader.send_replace(Some("127.0.0.1:8080".to_owned()));
+        let (mut upstream, _) = first.accept().await.unwrap();
+        assert_eq!(upstream.read_u8().await.unwrap(), 1);
+
+        leader.send_replace(None);
+        tokio::task::yield_now().await;
+        upstream.write_u8(2).await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), 2);
+
+        leader.send_replace(Some("127.0.0.2:8080".to_owned()));
+        assert!(client.read_u8().await.is_err());
+    }
+}

@@ -1,0 +1,400 @@
+//! Tests of the requests that the console rejects, with the hub and with a single cluster as its
+//! backend. User workflows are tested in a browser by `make qualify ONLY="console
+//! sites_are_one_fleet"`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use backlot_api::{Database, DatabaseOperation};
+use backlot_console::auth::{Loopback, review};
+use backlot_console::cluster::Cluster;
+use backlot_console::{Authenticator, Backend, Console};
+use backlot_kubeio::deadline::with_deadlines;
+use backlot_testkit::fault::{Fault, When};
+use http::Request;
+use http::request::Builder;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use crate::world::{World, call, from, sleep_seconds};
+
+const EDIT: &str = "/databases/east/shop/orders/edit";
+
+fn app(world: &World) -> Router {
+    console(
+        world.hub.clone(),
+        Authenticator::tokens(world.hub.client.clone()),
+    )
+}
+
+fn single_cluster(world: &World) -> Router {
+    console(
+        cluster(world),
+        Authenticator::tokens(world.hub.client.clone()),
+    )
+}
+
+fn cluster(world: &World) -> Arc<Cluster> {
+    Cluster::start(
+        with_deadlines(&world.hub.client),
+        vec![],
+        "default".to_owned(),
+    )
+}
+
+fn console(backend: Arc<dyn Backend>, authenticator: Authenticator) -> Router {
+    backlot_console::app(Console {
+        backend,
+        authenticator,
+        prometheus: None,
+    })
+}
+
+/// The hidden value with which a form of the Database `orders` is submitted.
+fn revision(world: &World) -> String {
+    let orders = world.orders();
+    format!(
+        "revision={}/{}/",
+        orders.uid().unwrap(),
+        orders.metadata.generation.unwrap()
+    )
+}
+
+fn post(path: &str, from: &str) -> Builder {
+    Request::post(path)
+        .header("sec-fetch-site", from)
+        .header("content-type", "application/x-www-form-urlencoded")
+}
+
+fn as_user(user: &str, request: Builder) -> Builder {
+    request.header("authorization", format!("Bearer {user}"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_shows_only_authorized_databases_and_ends_at_sign_out() {
+    let app = app(&World::new().await);
+    let sign_in = |body| call(app.clone(), post("/sign-in", "same-origin"), body);
+    assert_eq!(sign_in("token=guessed").await.status(), 401);
+    let cookie = sign_in("token=shopper").await.headers()["set-cookie"].clone();
+    assert!(!cookie.to_str().unwrap().contains("shopper"));
+    let fleet = || {
+        call(
+            app.clone(),
+            Request::get("/databases").header("cookie", &cookie),
+            "",
+        )
+    };
+    let page = fleet().await.into_body();
+    assert!(
+        page.contains("east/shop/orders")
+            && page.contains("Ready &lt;b&gt;")
+            && !page.contains("billing"),
+        "{page}"
+    );
+    call(
+        app.clone(),
+        post("/sign-out", "same-origin").header("cookie", &cookie),
+        "",
+    )
+    .await;
+    assert_eq!(fleet().await.headers()["location"], "/sign-in");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unauthorized_cross_origin_and_invalid_requests_write_nothing() {
+    let world = World::new().await;
+    let spec = revision(&world);
+    for (user, path, from, fields, code) in [
+        (
+            "shopper",
+            EDIT,
+            "same-origin",
+            "apply=1&/spec/members=5",
+            403,
+        ),
+        (
+            "outsider",
+            EDIT,
+            "same-origin",
+            "apply=1&/spec/members=5",
+            403,
+        ),
+        ("dba", EDIT, "same-site", "apply=1&/spec/members=5", 403),
+        (
+            "dba",
+            EDIT,
+            "same-origin",
+            "apply=1&/spec/config/maxClients=0",
+            422,
+        ),
+        ("dba", EDIT, "same-origin", "/spec/members=5", 200),
+        (
+            "dba",
+            "/databases/east/shop/..%2Fledger/edit",
+            "same-origin",
+            "apply=1",
+            400,
+        ),
+        (
+            "dba",
+            "/databases/east/shop/orders/approve",
+            "same-origin",
+            "hash=0",
+            409,
+        ),
+    ] {
+        let response = call(
+            app(&world),
+            as_user(user, post(path, from)),
+            &format!("{spec}&{fields}"),
+        )
+        .await;
+        assert_eq!(
+            response.status(),
+            code,
+            "{user} {fields}: {}",
+            response.body()
+        );
+    }
+    assert!(world.connection.writes().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn edit_with_a_lost_reply_is_applied_once_and_only_to_form_fields() {
+    let world = World::new().await;
+    let form = revision(&world) + "&apply=1&/spec/members=5&/spec/stopped=true";
+    world.connection.inject(When::Write(1), Fault::LoseReply);
+    for code in [502, 409] {
+        assert_eq!(
+            call(
+                app(&world),
+                as_user("dba", post(EDIT, "same-origin")),
+                &form
+            )
+            .await
+            .status(),
+            code
+        );
+    }
+    let orders = world.orders();
+    assert_eq!(
+        (
+            orders.metadata.generation,
+            orders.spec.members,
+            orders.spec.stopped
+        ),
+        (Some(2), Some(5), false)
+    );
+    assert_eq!(orders.annotations()["backlot.dev/edited-by"], "dba");
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_includes_the_quota_usage_of_other_databases() {
+    let world = World::new().await;
+    world.limit("shop", 4);
+    for (form, fragment) in [
+        ("/spec/members=3", "other Databases use 3"),
+        ("/spec/resources/limits/memory=1GB", "is not a quantity"),
+        ("/spec/members=1", "Apply this plan"),
+    ] {
+        let request = as_user(
+            "dba",
+            post("/databases/east/shop/cart/create", "same-origin"),
+        );
+        let page = call(app(&world), request, &format!("class=fake&{form}"))
+            .await
+            .into_body();
+        assert!(page.contains(fragment), "{page}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hub_neither_reads_credentials_nor_destroys_data_for_any_user() {
+    let world = World::new().await;
+    let form = revision(&world) + "&apply=1&confirm=orders&secret=orders-binding";
+    for change in [
+        "connect",
+        "delete",
+        "stop",
+        "restore-in-place",
+        "add-account",
+        "schedule-backups",
+    ] {
+        let request = as_user(
+            "dba",
+            post(
+                &format!("/databases/east/shop/orders/{change}"),
+                "same-origin",
+            ),
+        );
+        assert_eq!(
+            call(app(&world), request, &form).await.status(),
+            403,
+            "{change}"
+        );
+    }
+    assert!(world.connection.writes().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_needs_the_name_and_the_revision_that_was_shown() {
+    let world = World::new().await;
+    let delete = async |form: String| {
+        let request = as_user(
+            "dba",
+            post("/databases/local/shop/orders/delete", "same-origin"),
+        );
+        call(single_cluster(&world), request, &form).await
+    };
+    let shown = revision(&world);
+    assert!(
+        delete(shown.clone())
+            .await
+            .body()
+            .contains("volumes and credentials are retained")
+    );
+    for confirmation in ["", "&confirm=", "&confirm=ledger"] {
+        assert_eq!(
+            delete(format!("{shown}&apply=1{confirmation}"))
+                .await
+                .status(),
+            400
+        );
+    }
+    let edit = |it: &mut Database| it.spec.deletion_policy = from("Delete".into());
+    world.server.edit("shop", "orders", edit).unwrap();
+    assert_eq!(
+        delete(format!("{shown}&apply=1&confirm=orders"))
+            .await
+            .status(),
+        409
+    );
+    assert!(
+        delete(revision(&world))
+            .await
+            .body()
+            .contains("permanently lost")
+    );
+    assert_eq!(world.server.list::<Database>("shop").len(), 1);
+    assert_eq!(
+        delete(revision(&world) + "&apply=1&confirm=orders")
+            .await
+            .status(),
+        303
+    );
+    assert!(world.server.list::<Database>("shop").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operation_is_created_once_and_never_by_a_link() {
+    let world = World::new().await;
+    let (path, form) = (
+        "/databases/east/shop/orders/restart",
+        revision(&world) + "&id=1&apply=1",
+    );
+    let link = as_user("dba", Request::get(format!("{path}?{form}")));
+    assert_eq!(call(app(&world), link, "").await.status(), 200);
+    assert!(world.server.list::<DatabaseOperation>("shop").is_empty());
+    for code in [303, 409] {
+        let request = as_user("dba", post(path, "same-origin"));
+        assert_eq!(call(app(&world), request, &form).await.status(), code);
+    }
+    assert_eq!(world.server.list::<DatabaseOperation>("shop").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_cluster_lists_what_the_user_may_list_and_admits_when_it_is_outdated() {
+    let world = World::new().await;
+    let app = single_cluster(&world);
+    let list = async |user| {
+        call(app.clone(), as_user(user, Request::get("/databases")), "")
+            .await
+            .into_body()
+    };
+    let page = list("shopper").await;
+    assert!(
+        page.contains(">shop/orders") && !page.contains("billing"),
+        "{page}"
+    );
+    assert!(list("dba").await.contains("billing/ledger"));
+    assert!(!list("dba").await.contains("outdated or incomplete"));
+    let everything = When::Matching {
+        method: None,
+        path: String::new(),
+        times: u64::MAX,
+    };
+    world.connection.inject(everything, Fault::Hang);
+    sleep_seconds(60).await;
+    assert!(list("dba").await.contains("outdated or incomplete"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_console_serves_only_the_browser_that_has_its_key() {
+    let world = World::new().await;
+    let client = world.hub.client.clone();
+    let as_dba = tower::service_fn(move |mut request: Request<kube::client::Body>| {
+        request
+            .headers_mut()
+            .insert("authorization", "Bearer dba".parse().unwrap());
+        let client = client.clone();
+        async move { client.send(request).await }
+    });
+    let loopback = Loopback::new(
+        review(kube::Client::new(as_dba, "default")).await.unwrap(),
+        8000,
+    );
+    let (lasting, single_use) = (loopback.sign_in_path(), loopback.single_use_sign_in_path());
+    let app = console(cluster(&world), Authenticator::Loopback(loopback));
+    let get = async |path: &str, cookie: &str| {
+        call(
+            app.clone(),
+            as_user("dba", Request::get(path).header("cookie", cookie)),
+            "",
+        )
+        .await
+    };
+    for (path, code) in [
+        ("/", 401),
+        ("/sign-in?key=1", 401),
+        (&single_use, 303),
+        (&single_use, 401),
+        (&lasting, 303),
+    ] {
+        assert_eq!(get(path, "backlot-8000=1").await.status(), code, "{path}");
+    }
+    let cookie = get(&lasting, "").await.headers()["set-cookie"]
+        .to_str()
+        .unwrap()
+        .to_owned();
+    assert_eq!(get("/", &cookie).await.status(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn volumes_of_an_earlier_cluster_do_not_refuse_the_plan_of_a_user_without_secrets() {
+    let world = World::new().await;
+    let labels = json!({"app.kubernetes.io/managed-by": "backlot", "backlot.dev/database": "orders",
+        "backlot.dev/cluster-uid": "before-the-restore", "backlot.dev/ordinal": "0", "backlot.dev/shard": "0",
+        "backlot.dev/volume": "data", "app.kubernetes.io/component": "data"});
+    world.server.insert_unchecked::<PersistentVolumeClaim>(
+        json!({"metadata": {"namespace": "shop", "name": "orders-0", "labels": labels}, "spec": {}}),
+    );
+    let form = revision(&world) + "&/spec/members=5";
+    let plan = async || {
+        call(
+            app(&world),
+            as_user("dba", post(EDIT, "same-origin")),
+            &form,
+        )
+        .await
+        .status()
+    };
+    assert_eq!(plan().await, 422, "the Secret is known to be missing");
+    let secrets = When::Matching {
+        method: None,
+        path: "/secrets/".into(),
+        times: u64::MAX,
+    };
+    world.connection.inject(secrets, Fault::Forbidden);
+    assert_eq!(plan().await, 200);
+}
