@@ -229,9 +229,10 @@ const journeys = {
   async viewer(page) {
     await press(page, 'link', `${given.namespace}/orders`);
     await reads(page, / Ready\s.*requires the permission pods\/exec/s);
+    const copyName = {'Name of the new database': 'intruder'};
     const changes = {
-      'edit': {Members: String(given.members + 2)}, 'upgrade': {}, 'clone': {}, 'restore': {}, 'restore-in-place': {},
-      'schedule-backups': {}, 'back-up': null, 'restart': null, 'stop': null, 'delete': null,
+      'edit': {Members: String(given.members + 2)}, 'upgrade': {}, 'clone': copyName, 'restore': copyName,
+      'restore-in-place': {}, 'schedule-backups': {}, 'back-up': null, 'restart': null, 'stop': null, 'delete': null,
       ...given.canSwitchOver && {'switch-over': {}},
       ...given.grant && {'add-account': {Name: 'intruder', Object: given.grant.name}},
     };
