@@ -7,12 +7,13 @@ use backlot_api::database::Placement;
 use backlot_api::job::{self, Job, Task};
 use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
 use backlot_api::metadata::{InheritedMetadata, Metadata};
-use kube::{Resource as _, ResourceExt as _};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::mover::{Mover, Work};
 use crate::model::platform::{Platform, PodDraft, Workload};
 use crate::model::snapshot::OperatorFacts;
+use crate::planning::build::controlled_by;
 
 /// UID of the user in the operator's image.
 const USER: u32 = 65532;
@@ -46,14 +47,10 @@ pub fn mover_pod(mover: &Mover, number: i64, operator: &OperatorFacts) -> Value 
             "namespace": operator.namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE, NAME: MOVER, JOB: mover.job, STORE: mover.store.name_any()},
             "annotations": {JOB: secret, backlot_api::labels::AGENT: operator.agent_image},
+            "ownerReferences": controlled_by(&mover.store),
         },
         "spec": spec,
     });
-    // `kubectl drain` refuses to evict a pod that has no controller.
-    if let Some(mut owner) = mover.store.owner_ref(&()) {
-        owner.controller = Some(true);
-        body["metadata"]["ownerReferences"] = json!([owner]);
-    }
     if matches!(
         mover.work,
         Work::Task(Task::Archive(_) | Task::Monitor { .. })
@@ -86,7 +83,7 @@ pub fn listing_pod(
         quota_bytes: None,
     };
     let annotations = json!({JOB: json!(job).to_string()});
-    let metadata = json!({"generateName": "list-backups-", "annotations": annotations});
+    let metadata = json!({"generateName": "list-backups-", "annotations": annotations, "ownerReferences": controlled_by(store)});
     complete(json!({"metadata": metadata, "spec": spec}), platform)
 }
 

@@ -491,13 +491,13 @@ fn created_objects_have_no_unknown_fields() {
     world.settle();
     let claim = world.objects.claims[0].spec.clone().unwrap();
     assert_eq!(claim.access_modes, Some(vec!["ReadWriteOncePod".into()]));
-    let secrets = ["registry".to_owned()];
+    let class = json!({"metadata": {"name": "acme", "uid": "1"}, "spec": {"versions": [], "imagePullSecrets": [{"name": "registry"}]}});
     let pod = build::inspection_pod(
+        &serde_json::from_value(class).unwrap(),
         "a",
         "b",
         "acme:1",
         "keys",
-        &secrets,
         "agent:1",
         &Platform::default(),
     );

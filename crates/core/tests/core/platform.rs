@@ -44,7 +44,7 @@ fn pod_uids(world: &World) -> [Value; 3] {
 
 fn auxiliary_pods(world: &World) -> Vec<Value> {
     let snapshot = world.snapshot();
-    let store = json!({"metadata": {"name": "s"}, "spec": {"claimName": "c", "secretRef": {"name": "s"}, "namespaceSelector": {}}});
+    let store = json!({"metadata": {"name": "s", "uid": "1"}, "spec": {"claimName": "c", "secretRef": {"name": "s"}, "namespaceSelector": {}}});
     let mover = |work| {
         let mover = Mover {
             name: "m".into(),
@@ -57,6 +57,7 @@ fn auxiliary_pods(world: &World) -> Vec<Value> {
     };
     let manifest = &snapshot.images.values().next().unwrap().manifest;
     let image = read(json!({"image": "acme:1", "manifest": manifest, "verbs": []}));
+    let class = read(json!({"metadata": {"name": "acme", "uid": "1"}, "spec": {"versions": []}}));
     vec![
         mover(Work::Task(Task::Probe)),
         mover(Work::Task(Task::Archive(vec![]))),
@@ -65,9 +66,28 @@ fn auxiliary_pods(world: &World) -> Vec<Value> {
             [].into(),
         )),
         listing_pod(&read(store.clone()), None, "agent:1", &world.platform),
-        build::inspection_pod("a", "b", "acme:1", "keys", &[], "agent:1", &world.platform).body,
+        build::inspection_pod(
+            &class,
+            "a",
+            "b",
+            "acme:1",
+            "keys",
+            "agent:1",
+            &world.platform,
+        )
+        .body,
         build::shell_pod(&world.database, &image, &world.platform),
     ]
+}
+
+#[test]
+fn every_kind_of_pod_has_a_controller_so_that_its_node_can_be_drained() {
+    let world = installed(company(), json!({}));
+    for pod in [auxiliary_pods(&world), vec![pod(&world, "orders-0")]].concat() {
+        let owner = &pod["metadata"]["ownerReferences"][0];
+        assert_eq!(owner["controller"], true, "{pod}");
+        assert_ne!(owner["blockOwnerDeletion"], true, "{pod}");
+    }
 }
 
 #[test]

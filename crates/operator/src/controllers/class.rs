@@ -247,11 +247,11 @@ async fn inspect(
     let Some(pod) = pods.get_opt(&name).await? else {
         identity(inspector).await?;
         let object = build::inspection_pod(
+            class,
             &name,
             &inspector.namespace,
             &version.image,
             IDENTITY,
-            pull,
             &inspector.agent_image,
             &inspector.platform,
         );

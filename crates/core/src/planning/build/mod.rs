@@ -197,6 +197,17 @@ pub(crate) fn owner(desired: &Desired) -> Value {
     }])
 }
 
+/// Owner references for an auxiliary pod. `kubectl drain` refuses to evict a pod without a
+/// controller. Empty if `owner` has not been created.
+pub(crate) fn controlled_by(owner: &impl kube::Resource<DynamicType = ()>) -> Value {
+    // `controller_owner_ref` can block the owner's deletion, which needs another permission.
+    let mut references = Vec::from_iter(owner.owner_ref(&()));
+    for reference in &mut references {
+        reference.controller = Some(true);
+    }
+    json!(references)
+}
+
 /// Metadata for objects that are garbage-collected with the Database.
 fn meta(desired: &Desired) -> Value {
     let mut labels = labels(desired);

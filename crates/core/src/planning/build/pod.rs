@@ -10,13 +10,13 @@ use backlot_api::labels::{
     REVISION, VERSION,
 };
 use backlot_api::metadata::{InheritedMetadata, Metadata};
-use backlot_api::{Database, DatabaseImageSpec};
+use backlot_api::{Database, DatabaseClass, DatabaseImageSpec};
 use backlot_standard::layout::{self, env};
 use backlot_standard::verb::Verb;
-use kube::{Resource as _, ResourceExt as _};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::{Kind, Object, member_labels, owner};
+use super::{Kind, Object, controlled_by, member_labels, owner};
 use crate::model::names;
 use crate::model::platform::{Platform, PodDraft, Workload};
 use crate::model::snapshot::{OperatorFacts, UsableImage};
@@ -348,11 +348,11 @@ fn volumes(desired: &Desired, component: &DesiredComponent, member: &str) -> Vec
 /// Builds a short-lived pod in which the agent reads an image's manifest and serves it to the
 /// operator. `identity` names the Secret with the agent's keys.
 pub fn inspection_pod(
+    class: &DatabaseClass,
     name: &str,
     namespace: &str,
     image: &str,
     identity: &str,
-    pull_secrets: &[String],
     agent_image: &str,
     platform: &Platform,
 ) -> Object {
@@ -362,6 +362,7 @@ pub fn inspection_pod(
             "namespace": namespace,
             "labels": {MANAGED_BY: MANAGED_BY_VALUE, backlot_api::labels::NAME: "backlot-inspection"},
             "annotations": {INSPECTS: image, AGENT: agent_image},
+            "ownerReferences": controlled_by(class),
         },
         "spec": {
             "restartPolicy": "Never",
@@ -397,7 +398,7 @@ pub fn inspection_pod(
         body,
         workload: Workload::Auxiliary,
         uid: DEFAULT_UID,
-        pull_secrets,
+        pull_secrets: &PullSecretRef::names(&class.spec.image_pull_secrets),
         placement: &Placement::default(),
         pod_metadata: &Metadata::default(),
         inherited: &InheritedMetadata::default(),
@@ -414,7 +415,7 @@ pub fn shell_pod(database: &Database, image: &DatabaseImageSpec, platform: &Plat
     let body = json!({
         "metadata": {
             "generateName": format!("{name}-shell-"),
-            "ownerReferences": Vec::from_iter(database.owner_ref(&())),
+            "ownerReferences": controlled_by(database),
         },
         "spec": {
             "restartPolicy": "Never",
