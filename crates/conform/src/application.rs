@@ -2,7 +2,9 @@
 //! through the binding.
 
 use std::collections::BTreeMap;
+use std::fs::{self, Permissions};
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Output, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
@@ -163,57 +165,79 @@ impl Kit {
         let ca = client.ca.as_deref().unwrap_or_default();
         let ca = format!("WORKLOAD_CA={ca}");
         let user = client.user.as_ref().map(|it| format!("WORKLOAD_USER={it}"));
+        let hosts = format!("WORKLOAD_HOSTS={hosts}");
+        let mut options = vec!["--env", &hosts, "--env", &ca];
+        options.extend(user.iter().flat_map(|it| ["--env", it]));
+        options.extend(["--entrypoint", "/db/test/workload"]);
+        let arguments = [mode, &records.to_string()];
+        self.run_client(&options, &arguments, &client.password, limit)?
+            .or_else(|output| {
+                bail!("the test command `workload {mode} {records}` failed: {output}")
+            })
+    }
+
+    /// Runs a shell script in the image, with the Database's binding in `/bindings/db`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the binding cannot be read, or the script fails or times out.
+    pub fn run_with_binding(&self, script: &str) -> Result<()> {
+        // The private parent keeps the password from other users of the host.
+        let private = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir()?;
+        let binding = private.path().join("db");
+        fs::create_dir(&binding)?;
+        fs::set_permissions(&binding, Permissions::from_mode(0o755))?;
+        for (key, value) in self.binding()? {
+            fs::write(binding.join(&key), value)?;
+            fs::set_permissions(binding.join(&key), Permissions::from_mode(0o644))?;
+        }
+        let volume = format!("{}:/bindings/db:ro", binding.display());
+        let options = ["--volume", &volume, "--entrypoint", "/bin/sh"];
+        self.run_client(&options, &["-euc", script], "", WORKLOAD_TIMEOUT)?
+            .map(drop)
+            .or_else(|output| bail!("{output}"))
+    }
+
+    /// Runs the image as an unprivileged client, with the container engine's `options` and one line
+    /// of `input`. The inner result has its stdout or, if it failed, the end of its output.
+    fn run_client(
+        &self,
+        options: &[&str],
+        arguments: &[&str],
+        input: &str,
+        limit: Duration,
+    ) -> Result<Result<String, String>> {
         let hosts_file = self.world.machine(|machine| machine.hosts_file());
         let label = format!("{LABEL}={}", self.run);
         let volume = format!("{}:/etc/hosts:ro", hosts_file.display());
-        let hosts = format!("WORKLOAD_HOSTS={hosts}");
-        let records = records.to_string();
         let container = format!("{}-workload-{:08x}", self.run, rand::random::<u32>());
-        let mut arguments = vec![
-            "run",
-            "--rm",
-            "--interactive",
-            "--read-only",
-            "--cap-drop=all",
-            "--user",
-            "1234:1234",
-        ];
-        arguments.extend(self.engine.own_run_options());
-        arguments.extend([
-            "--tmpfs",
-            "/tmp",
-            "--env",
-            "HOME=/tmp",
-            "--label",
-            &label,
-            "--network",
-            &self.run,
-        ]);
-        arguments.extend(["--name", &container, "--volume", &volume, "--env", &hosts]);
-        arguments.extend(["--env", &ca, "--entrypoint", "/db/test/workload"]);
-        arguments.extend(user.iter().flat_map(|it| ["--env", it]));
-        arguments.extend([&self.image, mode, &records]);
-        let mut command = self.engine.command(arguments);
-        let mut child = command
+        let mut all = vec!["run", "--rm", "--interactive", "--name", &container];
+        all.extend(["--read-only", "--cap-drop=all", "--user", "1234:1234"]);
+        all.extend(self.engine.own_run_options());
+        all.extend(["--tmpfs", "/tmp", "--env", "HOME=/tmp", "--label", &label]);
+        all.extend(["--network", &self.run, "--volume", &volume]);
+        all.extend(options);
+        all.push(&self.image);
+        all.extend(arguments);
+        let mut child = (self.engine.command(all))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        if let Some(mut input) = child.stdin.take() {
-            // A workload that needs no password may exit without reading stdin.
-            drop(writeln!(input, "{}", client.password));
+        if let Some(mut stdin) = child.stdin.take() {
+            // A client that needs no password may exit without reading stdin.
+            drop(writeln!(stdin, "{input}"));
         }
         let output = self.wait_for_output(child, &container, limit)?;
         let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         if output.status.success() {
-            return Ok(stdout);
+            return Ok(Ok(stdout));
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         let stderr: Vec<&str> = stderr.trim().lines().rev().take(6).collect();
-        bail!(
-            "the test command `workload {mode} {records}` failed: {stdout} {}",
-            stderr.join(" | ")
-        )
+        Ok(Err(format!("{stdout} {}", stderr.join(" | "))))
     }
 
     /// Checks that the test workload was refused. `attempt` describes what it tried.

@@ -71,6 +71,10 @@ pub struct Setting {
     /// Largest value: a number, bytes or milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maximum: Option<f64>,
+    /// The amount by which the value must at least exceed the component's member count. For
+    /// resources that each member uses on the others, such as replication connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minimum_above_members: Option<u32>,
     /// The only values allowed.
     #[serde(default, rename = "enum", skip_serializing_if = "Vec::is_empty")]
     pub allowed: Vec<String>,
@@ -186,6 +190,7 @@ impl Setting {
             example: None,
             minimum: None,
             maximum: None,
+            minimum_above_members: None,
             allowed: vec![],
             raise_first_on: None,
         }

@@ -38,6 +38,10 @@ binding:
   database: app
   uri: "cassandra://{username}:{password}@{hosts}/{database}"
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    SSL_CERTFILE=ca.crt cqlsh "$(cat host)" "$(cat port)" $(test -e ca.crt && echo --ssl) \
+      -u "$(cat username)" -p "$(cat password)" -e 'select release_version from system.local'
   extra: {contact-points: "{hostnames}", local-datacenter: dc1, consistency: LOCAL_QUORUM}
 tls:
   port: client

@@ -37,6 +37,10 @@ binding:
     token: "{password}"
     hosts: "{hosts}"
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    consul catalog services -http-addr "$(cat uri)" -token-file token \
+      $(test -e ca.crt && echo -ca-file ca.crt)
   sessionAffinity: true # Services and checks under /v1/agent belong to one member.
 # Consul configures its listeners only at startup. Raft and gossip are encrypted in every stage.
 tls: {port: https, uri: "https://{host}:{port}", restarts: [Allowed, Required],

@@ -36,6 +36,10 @@ binding:
   passwordSecret: app
   uri: "http://{host}:{port}" # Unlike the members' names, the Service survives moves and restores.
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    ETCDCTL_USER="$(cat username):$(cat password)" etcdctl --endpoints "$(cat uri)" \
+      $(test -e ca.crt && echo --cacert ca.crt) get greeting
 # etcd configures its listeners only at startup.
 tls: {port: tls, uri: "https://{host}:{port}", restarts: [Allowed, Required]}
 accounts:

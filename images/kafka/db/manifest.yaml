@@ -5,7 +5,7 @@ version: 4.4.0 # The build reads the version from the engine.
 # the active controller.
 components:
   - {name: controller, minimumMemoryBytes: 335544320, ids: {min: 10001, max: 10999},
-     members: {min: 0, default: 0, max: 5, odd: true}}
+     members: {min: 0, default: 0, max: 999, odd: true}}
   - {name: data, minimumMemoryBytes: 335544320, ids: {min: 1, max: 9999}, joins: controller,
      members: {min: 1, default: 3, max: 999}}
   - {name: mirror, minimumMemoryBytes: 335544320, ids: {min: 20001, max: 20999}, joins: data,
@@ -38,6 +38,16 @@ binding:
   passwordSecret: app
   uri: "kafka://{username}:{password}@{host}:{port}"
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    for key in security.protocol sasl.mechanism sasl.jaas.config; do
+      echo "$key=$(cat $key)"
+    done > /tmp/client.properties
+    if [ -e ca.crt ]; then
+      printf 'ssl.truststore.%s\n' type=PEM location="$PWD/ca.crt" >> /tmp/client.properties
+    fi
+    kafka-topics.sh --bootstrap-server "$(cat bootstrap.servers)" \
+      --command-config /tmp/client.properties --list
   extra:
     bootstrap.servers: "{host}:{port}"
     security.protocol: SASL_PLAINTEXT

@@ -31,6 +31,10 @@ binding:
   passwordSecret: app
   database: app
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    mongosh "$(cat uri)" $(test -e ca.crt && echo --tlsCAFile ca.crt) \
+      --eval 'db.getCollectionNames()'
   # The Service still resolves after a move or a restore has replaced every member. With several
   # hosts, drivers discover the replica set without its name, which a restore changes.
   uri: "mongodb://{username}:{password}@{host}:{port},{hosts}/{database}?authSource=admin\

@@ -5,7 +5,7 @@ version: 2.19.4
 # `data` is the hot tier if `warm` or `cold` has members.
 components:
   - {name: manager, minimumMemoryBytes: 671088640, ids: {min: 1001, max: 1999},
-     members: {min: 0, default: 0, max: 5, odd: true}}
+     members: {min: 0, default: 0, max: 999, odd: true}}
   - {name: data, minimumMemoryBytes: 671088640, ids: {min: 1, max: 999}, joins: manager,
      members: {min: 1, default: 3, max: 999}}
   - {name: warm, minimumMemoryBytes: 671088640, ids: {min: 2001, max: 2999}, joins: data,
@@ -41,6 +41,9 @@ binding:
   uri: "http://{username}:{password}@{host}:{port}"
   extra: {hosts: "{hosts}"}
   shell: [/db/lib/console]
+  example: |
+    cd /bindings/db
+    curl --fail "$(cat uri)/_cat/indices" $(test -e ca.crt && echo --cacert ca.crt)
 tls:
   port: tls
   uri: "https://{username}:{password}@{host}:{port}"

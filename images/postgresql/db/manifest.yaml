@@ -3,7 +3,7 @@ standard: "0.13"
 engine: postgresql
 version: "18" # The build writes the exact version.
 components:
-  - {name: data, leader: one, members: {min: 1, default: 3, max: 9}, minimumMemoryBytes: 134217728}
+  - {name: data, leader: one, members: {min: 1, default: 3}, minimumMemoryBytes: 134217728}
   - {name: pooler, stateless: true, dependsOn: [data], members: {min: 0, default: 0},
      minimumMemoryBytes: 134217728, proxy: {bindingKeys: [host, uri, jdbc-url]}}
 elections: agent
@@ -191,11 +191,13 @@ config:
     raiseFirstOn: followers,
     description: Maximum number of transactions prepared for two-phase commit}
   max_replication_slots: {type: integer, apply: restart, default: 20, minimum: 20,
-    description: "Maximum number of replication slots, of which Backlot needs up to ten"}
+    minimumAboveMembers: 11,
+    description: "Maximum number of replication slots. Backlot needs one per member, plus one"}
   max_slot_wal_keep_size: {type: native, apply: live, default: 1/4 of the volume,
     description: WAL that a replication slot may retain before it is invalidated}
   max_wal_senders: {type: integer, apply: restart, default: 20, minimum: 20,
-    raiseFirstOn: followers, description: Maximum number of replication connections}
+    minimumAboveMembers: 11, raiseFirstOn: followers,
+    description: Maximum number of replication connections}
   max_wal_size: {type: native, apply: live, default: 1/8 of the volume,
     description: WAL size that triggers a checkpoint}
   max_worker_processes: {type: integer, apply: restart, default: 8, minimum: 4,

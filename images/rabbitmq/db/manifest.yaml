@@ -36,6 +36,11 @@ binding:
   database: "%2F" # the virtual host /, as URIs encode it
   uri: "amqp://{username}:{password}@{host}:{port}/{database}"
   extra: {hosts: "{hosts}"}
+  example: |
+    SSL_CERT_FILE=/bindings/db/ca.crt python3 -c '
+    import pika
+    with pika.BlockingConnection(pika.URLParameters(open("/bindings/db/uri").read())) as connection:
+        print(connection.channel())'
 tls:
   port: amqps
   uri: "amqps://{username}:{password}@{host}:{port}/{database}"

@@ -31,6 +31,11 @@ binding:
   passwordSecret: app
   uri: "zookeeper://{username}:{password}@{host}:{port},{hosts}"
   shell: [/db/lib/shell]
+  example: |
+    cd /bindings/db
+    options="-Djava.security.auth.login.config=jaas.conf -Dzookeeper.ssl.trustStore.location=ca.crt"
+    for key in zookeeper.*; do options="$options -D$key=$(cat "$key")"; done
+    java $options org.apache.zookeeper.ZooKeeperMain -server "$(cat connectString)" ls /
   extra:
     # The Service still resolves after a move or a restore has replaced every member.
     connectString: "{host}:{port},{hosts}"

@@ -136,6 +136,11 @@ const CASES: &[Case] = &[
         "RUN sed -i 's/{host}:{port}/{host}:7001/' /db/manifest.yaml",
         "binding-names-the-members",
     ),
+    by_lines(
+        "example-that-fails",
+        "RUN sed -i 's,^binding:,binding:\\n  example: cat /bindings/db/url,' /db/manifest.yaml",
+        "client-example-works",
+    ),
     by_itself("no-leader", "declared-role-appears"),
     by_itself("accepts-any-password", "wrong-password-is-refused"),
     by_itself("render-changes", "render-is-pure"),

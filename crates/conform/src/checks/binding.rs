@@ -1,7 +1,8 @@
-//! Checks that the binding's URI points to the members.
+//! Checks that the binding's URI points to the members, and that its client example works.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
+use crate::claims::Claims;
 use crate::kit::Kit;
 
 /// Checks that every `host:port` in the binding's URI is a client address of the Database.
@@ -33,6 +34,23 @@ pub fn names_the_members(kit: &mut Kit) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Returns the reason to skip [`example_works`].
+pub fn no_example(claims: &Claims) -> Option<&'static str> {
+    let example = &claims.manifest.binding.example;
+    (example.is_none()).then_some("the manifest's `binding` has no `example`")
+}
+
+/// Runs the example that the console shows to application developers (SPEC.md §3).
+///
+/// # Errors
+///
+/// Fails if the example fails or times out.
+pub fn example_works(kit: &mut Kit) -> Result<()> {
+    let example = kit.claims.manifest.binding.example.as_deref();
+    kit.run_with_binding(example.unwrap_or_default())
+        .context("the client example (`binding.example` in the image's manifest) failed")
 }
 
 /// Extracts the addresses, without credentials, from a URI with one or more comma-separated hosts,

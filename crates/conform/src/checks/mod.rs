@@ -78,6 +78,7 @@ pub const ALL: &[Check] = &[
     check(1, One, "wrong-password-is-refused", no_password, member::wrong_password),
     check(1, One, "clear-text-is-refused", tls::skip_reason, tls::clear_text),
     check(1, One, "binding-names-the-members", always, binding::names_the_members),
+    check(1, One, "client-example-works", binding::no_example, binding::example_works),
     check(1, One, "render-is-pure", always, member::render_is_pure),
     check(1, One, "verbs-can-be-repeated", always, member::repeat),
     check(1, One, "verbs-can-be-called-at-once", always, member::concurrent_calls),

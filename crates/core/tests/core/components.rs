@@ -355,3 +355,45 @@ fn an_image_can_add_a_component_but_cannot_remove_one_that_has_members() {
     let activities = format!("{:?}", world.settle().activities);
     assert!(activities.contains("different volumes"), "{activities}");
 }
+
+fn with_senders(members: u32, senders: u32) -> Value {
+    json!({"members": members, "config": {"senders": senders}})
+}
+
+/// Returns a new Database whose setting `senders`, 5 by default, must exceed its member count by 2.
+fn limited_by_senders(spec: Value) -> World {
+    let mut image = Shape::Agent.image();
+    let setting = json!({"type": "integer", "default": 5, "minimumAboveMembers": 2});
+    let setting = serde_json::from_value(setting).unwrap();
+    image.manifest.config.insert("senders".to_owned(), setting);
+    World::of(image, spec)
+}
+
+#[test]
+fn a_setting_limits_the_member_count() {
+    let expected = "InvalidMemberCount: spec.members: 4 refused: senders must be at least 6. Raise \
+                    it in spec.config, or use fewer members";
+    assert_eq!(
+        limited_by_senders(json!({"members": 4})).refusals(),
+        [expected]
+    );
+    let mut world = limited_by_senders(with_senders(4, 6));
+    world.settle();
+    assert_eq!(names(&world).len(), 4);
+    world.edit(with_senders(4, 5));
+    assert_eq!(world.refusals(), [expected]);
+}
+
+#[test]
+fn members_are_added_only_after_the_engines_use_the_raised_setting() {
+    let mut world = limited_by_senders(json!({"members": 3}));
+    world.settle();
+    world.edit(with_senders(5, 7));
+    assert!(world.refusals()[0].ends_with("add them after the rolling update"));
+    world.edit(with_senders(3, 7));
+    world.step();
+    world.edit(with_senders(5, 7));
+    assert!(world.refusals()[0].ends_with("add them after the rolling update"));
+    world.settle();
+    assert_eq!((world.refusals().len(), names(&world).len()), (0, 5));
+}

@@ -1,13 +1,16 @@
 //! Validates the name, components, member counts and durability.
 
+use std::collections::BTreeMap;
+
 use backlot_api::Reason;
 use backlot_api::upgrade::Conversion;
 use backlot_standard::manifest::{DurabilityLevel, Elections};
+use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use kube::ResourceExt;
 
 use super::bootstrap_member;
-use super::draft::{ComponentDraft, Draft};
+use super::draft::{self, ComponentDraft, Draft};
 use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
 
@@ -85,6 +88,56 @@ fn number_is_allowed(engine: &str, part: &ComponentDraft<'_>) -> Option<Refusal>
         return None;
     };
     Some(refuse(Reason::InvalidMemberCount, message))
+}
+
+/// Refuses more members than a setting with `minimumAboveMembers` allows (SPEC.md §8).
+///
+/// New members join before existing ones restart. When a component grows, its running engines must
+/// therefore already use a sufficient value.
+pub(super) fn settings_have_room(draft: &Draft<'_>) -> Vec<Refusal> {
+    let mut refusals = vec![];
+    for part in draft.parts.iter().filter(|it| it.component.proxy.is_none()) {
+        let (members, field) = (part.members.value, &part.members.field);
+        for (key, setting) in &draft.image.manifest.config {
+            let Some(margin) = setting.minimum_above_members else {
+                continue;
+            };
+            let needed = i64::from(members) + i64::from(margin);
+            let is_too_low = |value: Option<&String>| {
+                let value = setting.effective_value(value.map(String::as_str));
+                value.is_some_and(|it| it.parse().is_ok_and(|it: i64| it < needed))
+            };
+            let remedy = if is_too_low(part.config.get(key).map(|it| &it.value)) {
+                "Raise it in spec.config, or use fewer members"
+            } else if settings_before_growth(draft, part).any(|it| is_too_low(it.get(key))) {
+                "Raise it without adding members, and add them after the rolling update"
+            } else {
+                continue;
+            };
+            let message =
+                format!("{field}: {members} refused: {key} must be at least {needed}. {remedy}");
+            refusals.push(refuse(Reason::InvalidMemberCount, message));
+        }
+    }
+    refusals
+}
+
+/// Returns the settings of the component's running engines, if the spec adds members to it.
+fn settings_before_growth<'a>(
+    draft: &Draft<'a>,
+    part: &ComponentDraft<'a>,
+) -> impl Iterator<Item = &'a BTreeMap<String, String>> {
+    let (snapshot, component) = (draft.snapshot, part.component);
+    let growing = snapshot.database.status.as_ref().filter(|status| {
+        let accepted = status.accepted_spec.as_ref();
+        accepted.is_some_and(|it| draft::part(it, component).members.value < part.members.value)
+    });
+    (growing.into_iter().flat_map(|status| &status.groups))
+        .filter(|group| group.component == component.name)
+        .flat_map(|group| &group.members)
+        .filter_map(|member| snapshot.agents.get(&member.name)?.known())
+        .filter(|status| status.engine.phase == EnginePhase::Running)
+        .map(|status| &status.config.applied)
 }
 
 /// Rejects a leader lease setting unless the agents run the engine's leader elections.

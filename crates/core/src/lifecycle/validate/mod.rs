@@ -42,6 +42,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     members::name_fits,
     members::components_are_known,
     members::numbers_are_allowed,
+    members::settings_have_room,
     settings::are_known_and_valid,
     settings::proxies_have_only_their_own,
     settings::immutable_are_unchanged,
