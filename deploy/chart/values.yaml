@@ -197,7 +197,7 @@ console:
     # Resource requests.
     requests: {cpu: 10m, memory: 32Mi}
     # Resource limits.
-    limits: {memory: 256Mi}
+    limits: {memory: 512Mi}
 
 # The hub manages Databases across Kubernetes clusters, which are called sites. It provides the
 # fleet view, rollouts, cross-cluster links and a console for all sites.

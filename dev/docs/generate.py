@@ -10,6 +10,7 @@ import sys
 from fnmatch import fnmatch
 from pathlib import Path
 
+import markdown
 import yaml
 
 VALUES = "deploy/chart/values.yaml"
@@ -130,6 +131,8 @@ def allowed_values(setting):
     for limit, sign in (("minimum", "≥"), ("maximum", "≤")):
         if limit in setting:
             parts.append(f"{sign} {with_unit(setting[limit], setting['type'])}")
+    if "minimumAboveMembers" in setting:
+        parts.append(f"≥ members + {setting['minimumAboveMembers']}")
     return ", ".join(parts)
 
 
@@ -268,6 +271,19 @@ def with_matrix(path, engines, docs):
     return f"{before}{start}\n\n{matrix}\n\n{end}{after}"
 
 
+def remedy_html(text, page):
+    """Converts a table cell of a troubleshooting page to HTML with links that start at `DOCS`."""
+    if re.search(r"see (above|below)", text, re.IGNORECASE):
+        sys.exit(f"docs/troubleshooting/{page}: the console shows this remedy alone: {text}")
+
+    def absolute(link):
+        target = page + link[1] if link[1].startswith("#") else link[1]
+        return f"](DOCS/{os.path.normpath(f'troubleshooting/{target}')})"
+
+    html = markdown.markdown(re.sub(r"\]\((?!http)([^)]+)\)", absolute, text))
+    return html.removeprefix("<p>").removesuffix("</p>")
+
+
 def remedies():
     """Returns the action for each reason in the troubleshooting tables, as JSON for the console."""
     found = {}
@@ -275,7 +291,7 @@ def remedies():
         for line in read(f"docs/troubleshooting/{name}").splitlines():
             row = re.fullmatch(r"\| ((?:`[A-Z]\w+`(?:, )?)+) \|.*\| (.+) \|", line)
             if row:
-                action = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", row[2]).replace("**", "")
+                action = remedy_html(row[2], name)
                 for reason in re.findall(r"\w+", row[1]):
                     found.setdefault(reason, {"action": action, "page": name})
     # Only links have a remedy for this reason. A Database's message has a reason for each member.

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const REDACTED: &str = "REDACTED";
 /// Words that mark a key or a setting as a credential.
-const SENSITIVE: &str = "pass(?:word|wd|phrase)|pwd|requirepass|secret(?:[._-]?(?:access)?[._-]?key)?|token|credentials?|\
+const SENSITIVE: &str = "pass(?:word|wd|phrase)|[._-]pass|pwd|requirepass|secret(?:[._-]?(?:access)?[._-]?key)?|token|credentials?|\
                          (?:access|account|api|private|encryption)[._-]?key|masterauth|jaas[._-]config";
 /// Shorter values of Secrets are names and ports, which appear everywhere.
 const MIN_SECRET_LENGTH: usize = 8;
@@ -33,13 +33,14 @@ impl Redactor {
     pub fn new(mut known: Vec<String>) -> Result<Self, regex::Error> {
         known.retain(|it| it.len() >= MIN_SECRET_LENGTH);
         known.sort_by_key(|it| Reverse(it.len()));
-        let quoted = r#"'[^']*'|\\"[^"]*\\"|"[^"]*""#;
+        let quoted = r#"[eE]?'(?:[^'\\]|\\.|'')*'|'[^']*'|\\"[^"]*\\"|"[^"]*""#;
         let patterns = [
             r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----).*?(?:-----END [A-Z ]*-----|$)".to_owned(),
             r#"(://[^\s/:@"]*:)[^\s/"]+(?<end>@)"#.to_owned(),
             r"(?i)(authorization\W{1,5}(?:basic|bearer) )[\w+/=.~-]+".to_owned(),
-            format!(r#"(?i)((?:{SENSITIVE})\\?["']? ?[=:] *)(?:{quoted}|[^\s,;&"]+)"#),
-            format!(r"(?i)((?:password|identified by) +)(?:{quoted})"),
+            format!(r#"(?i)((?:{SENSITIVE})\\?["']? ?[=:] *)(?:{quoted}|[^\s"]+)"#),
+            format!(r"(?i)((?:password|identified(?: with \S+)? (?:by|as)) +)(?:{quoted})"),
+            format!(r#"(?i)((?:requirepass|masterauth) +)(?:{quoted}|[^\s"]+)"#),
         ];
         Ok(Self {
             known,
@@ -111,6 +112,12 @@ mod tests {
             r#"{"message":"{\"apiKey\": \"a canary\"}"}"#,
             "AWS_SECRET_ACCESS_KEY = canary",
             "token: canary",
+            "PASSWORD E'can\\'ary'",
+            "PASSWORD 'ab''canary'",
+            "IDENTIFIED WITH sha256_password BY 'canary'",
+            "requirepass canary",
+            "default_pass = canary",
+            "password=ab,canary",
             "Authorization: Bearer canary",
             "-----BEGIN PRIVATE KEY-----\ncanary\n-----END PRIVATE KEY-----",
         ] {

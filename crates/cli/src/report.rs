@@ -90,7 +90,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         for pod in &member_pods {
             bundle.add_logs(&client, pod, CONTAINER, "").await;
         }
-        let key = format!("{}/{}\"", target.namespace(&client), target.database);
+        let key = format!("\"{}/{}\"", target.namespace(&client), target.database);
         for pod in &bundle
             .or_omit("the operator's log", operators)
             .unwrap_or_default()
@@ -116,7 +116,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         );
     }
     println!(
-        "Wrote {}. Passwords are redacted. Review the content before you share it.",
+        "Wrote {}. Recognized credentials are redacted. Review the content before you share it.",
         path.display()
     );
     Ok(())

@@ -1,5 +1,6 @@
 //! `backlot ui`: serves the console on this machine, with the user's own credentials.
 
+use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::process::Stdio;
 
@@ -13,6 +14,7 @@ use backlot_kubeio::deadline::with_deadlines;
 use clap::Args;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 
@@ -63,13 +65,10 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         user.name()
     );
     let loopback = Loopback::new(user, address.port());
-    println!("http://{address}{}", loopback.sign_in_path());
-    if !arguments.no_browser {
-        open_browser(&format!(
-            "http://{address}{}",
-            loopback.single_use_sign_in_path()
-        ));
-    }
+    let url = format!("http://{address}{}", loopback.sign_in_path());
+    println!("{url}");
+    // A failure is harmless, because the address has been printed.
+    let _redirect = (!arguments.no_browser).then(|| open_browser(&url));
     let app = backlot_console::app(Console {
         backend: Cluster::start(
             client,
@@ -79,7 +78,11 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         authenticator: Authenticator::Loopback(loopback),
         prometheus,
     });
-    Ok(axum::serve(listener, app).await?)
+    tokio::select! {
+        served = axum::serve(listener, app) => Ok(served?),
+        // Returning removes the redirect file.
+        interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
+    }
 }
 
 /// Returns the only namespace to list, or `None` for all.
@@ -112,18 +115,43 @@ fn prometheus(client: &Client, text: &str) -> Result<Prometheus> {
     Ok(Prometheus::at_service(client.clone(), namespace, service))
 }
 
-/// Opens the default browser. A failure is harmless, because the address has been printed.
-fn open_browser(url: &str) {
+/// Opens `url` in the default browser, through a file that must exist until the browser reads it.
+fn open_browser(url: &str) -> Result<NamedTempFile> {
     let opener = if cfg!(target_os = "macos") {
         "open"
     } else {
         "xdg-open"
     };
-    let mut command = Command::new(opener);
-    command
-        .arg(url)
+    let redirect = redirect_file(url)?;
+    Command::new(opener)
+        .arg(redirect.path())
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    drop(command.spawn());
+        .stderr(Stdio::null())
+        .spawn()?;
+    Ok(redirect)
+}
+
+/// Writes a page that redirects to `url`. The URL contains the sign-in key, and other users of the
+/// machine can read the arguments of a process, but not this file.
+fn redirect_file(url: &str) -> Result<NamedTempFile> {
+    let mut file = NamedTempFile::with_suffix("-backlot.html")?;
+    write!(
+        file,
+        r#"<!DOCTYPE html><meta http-equiv="refresh" content="0;url={url}">"#
+    )?;
+    Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    #[test]
+    fn only_the_owner_can_read_the_key_that_the_browser_receives() {
+        let file = super::redirect_file("http://127.0.0.1:1/sign-in?key=42").unwrap();
+        let mode = file.as_file().metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0);
+        assert!(std::fs::read_to_string(&file).unwrap().contains("key=42"));
+    }
 }

@@ -4,6 +4,7 @@
 //! - [`manifests`] builds the objects that a user asks for, such as a clone of a Database.
 //! - [`preview`] predicts what the operator will do with a Database.
 //! - [`members`], [`events`] and [`operator`] observe running Databases.
+//! - [`undecoded`] summarizes the Databases of a watch.
 //!
 //! Invariant: this crate changes no Kubernetes object.
 //!
@@ -17,6 +18,7 @@ pub mod manifests;
 pub mod members;
 pub mod operator;
 pub mod preview;
+pub mod undecoded;
 
 mod error;
 

@@ -8,26 +8,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use backlot_api::Database;
-use backlot_api::fleet::{Address, FleetDatabase};
+use backlot_api::fleet::{Address, FleetDatabase, OperatorState};
 use backlot_client::operator::Liveness;
+use backlot_client::undecoded::{PAGE_SIZE, Undecoded};
 use backlot_core::fleet::summary;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::deadline::WATCH_SECONDS;
 use backlot_kubeio::errors::describe;
-use backlot_kubeio::item::Item;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use kube::api::PostParams;
 use kube::runtime::watcher::{Config, Event, watcher};
-use kube::{Api, Client, Resource as _};
+use kube::{Api, Client};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backend::{Backend, Inventory, Purpose, Scope, User};
 use crate::failure::Failure;
+use crate::limiter::{RequestLimiter, RequestPermit};
 
 /// The site name in the URLs of a single cluster.
 pub(crate) const SITE: &str = "local";
@@ -38,10 +38,13 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a user's permission to list a namespace is cached.
 const REVIEW_TTL: Duration = Duration::from_secs(30);
 const MAX_CONCURRENT_REVIEWS: usize = 8;
+/// Bounds the memory that one user can occupy. A browser opens up to six connections.
+const MAX_REQUESTS_PER_USER: usize = 8;
 
 /// The Databases of one Kubernetes cluster.
 pub struct Cluster {
     state: watch::Sender<State>,
+    limiter: RequestLimiter,
     /// The results of access reviews, by the user's identity as JSON and by namespace.
     reviews: Mutex<HashMap<(String, String), (bool, Instant)>>,
 }
@@ -53,6 +56,8 @@ struct State {
     /// The error of the last check of the operator, which also detects a silent watch failure.
     heartbeat_error: Option<String>,
     operator_down_since: Option<Timestamp>,
+    /// The namespace in which no operator has been found, if the search has completed.
+    operator_missing_in: Option<String>,
 }
 
 /// The state of one watch.
@@ -83,6 +88,7 @@ impl Cluster {
                 lists,
                 ..State::default()
             }),
+            limiter: RequestLimiter::new(MAX_REQUESTS_PER_USER),
             reviews: Mutex::default(),
         });
         for namespace in namespaces {
@@ -98,11 +104,13 @@ impl Cluster {
     }
 
     async fn watch_databases(self: Arc<Self>, client: Client, namespace: String) {
-        let api: Api<Item<Database>> = match &*namespace {
+        let api: Api<Undecoded> = match &*namespace {
             "" => Api::all(client),
             name => Api::namespaced(client, name),
         };
-        let config = Config::default().timeout(WATCH_SECONDS).page_size(100);
+        let config = Config::default()
+            .timeout(WATCH_SECONDS)
+            .page_size(PAGE_SIZE);
         loop {
             // An idle watch does not report that it has recovered, so list again after an error.
             let mut events = watcher(api.clone(), config.clone()).boxed();
@@ -125,6 +133,8 @@ impl Cluster {
         loop {
             let result = liveness.check(&client, &namespaces).await;
             self.state.send_modify(|it| {
+                let is_missing = result.is_ok() && liveness.state() == OperatorState::Unknown;
+                it.operator_missing_in = is_missing.then(|| namespaces[0].clone());
                 it.heartbeat_error = result.err().map(|error| describe(&error));
                 it.operator_down_since = liveness.down_since();
             });
@@ -138,17 +148,8 @@ impl Cluster {
 }
 
 impl List {
-    fn apply(
-        &mut self,
-        event: Event<Item<Database>>,
-        listed: &mut BTreeMap<Key, Arc<FleetDatabase>>,
-    ) {
-        let entry = |item: &Item<Database>| {
-            Arc::new(match &item.0 {
-                Ok(database) => summary::of(SITE, database),
-                Err(_) => summary::unreadable(SITE, item.meta()),
-            })
-        };
+    fn apply(&mut self, event: Event<Undecoded>, listed: &mut BTreeMap<Key, Arc<FleetDatabase>>) {
+        let entry = |item: &Undecoded| Arc::new(item.summary(SITE));
         match event {
             Event::Init => listed.clear(),
             Event::InitApply(item) => drop(listed.insert(Key::of(&item), entry(&item))),
@@ -181,7 +182,16 @@ impl State {
              outdated."
                 .to_owned()
         });
-        outdated.into_iter().chain(operator).collect()
+        let missing = self.operator_missing_in.as_ref().map(|namespace| {
+            format!(
+                "No operator was found in the namespace {namespace}, so the status of the \
+                 databases may be outdated. If it runs elsewhere, set --operator-namespace."
+            )
+        });
+        [outdated, operator, missing]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 }
 
@@ -192,6 +202,7 @@ impl Backend for Cluster {
 
     fn scope(self: Arc<Self>, user: &User) -> Result<Box<dyn Scope>, Failure> {
         Ok(Box::new(UserScope {
+            _permit: self.limiter.take(user.name())?,
             cluster: self,
             user: user.clone(),
         }))
@@ -203,6 +214,7 @@ impl Backend for Cluster {
 }
 
 struct UserScope {
+    _permit: RequestPermit,
     cluster: Arc<Cluster>,
     user: User,
 }

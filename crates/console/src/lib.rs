@@ -2,7 +2,8 @@
 //!
 //! The same pages run in `kubectl backlot ui`, in a pod of a single cluster, and in the hub. An
 //! [`Authenticator`] identifies the user, and a [`Backend`] provides the Databases and the
-//! Kubernetes clients for that user. `pages` only read. `changes` preview and apply every write.
+//! Kubernetes clients for that user. `changes` preview and apply every write to a Database.
+//! `pages` only read, except that `pages::rollouts` writes DatabaseRollouts.
 //!
 //! Invariants: Kubernetes makes every authorization decision. The console stores nothing except
 //! sessions, and its pages load nothing from other hosts.
@@ -23,6 +24,7 @@
 pub mod auth;
 pub mod backend;
 pub mod cluster;
+pub mod limiter;
 
 mod caller;
 mod changes;

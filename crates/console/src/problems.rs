@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use backlot_api::Reason;
 use backlot_api::fleet::{FleetDatabase, Health};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use maud::{Markup, html};
+use maud::{Markup, PreEscaped, html};
 use serde::Deserialize;
 
 /// The kinds of problems, worst first.
@@ -69,7 +69,9 @@ impl Kind {
                 "Correct the field that the message names. Until then, the previous spec stays in effect."
             }
             Self::Waiting => "Open the database to review the pending plan.",
-            Self::NoBackups => "Open the backups of the database, and choose Schedule backups.",
+            Self::NoBackups => {
+                "Set spec.backup, or choose Schedule backups on the Backups page of the cluster's own console."
+            }
             Self::Outdated => "Open the database, and choose Upgrade.",
         }
     }
@@ -162,7 +164,7 @@ fn specific_reason(condition: &Condition) -> String {
 
 #[derive(Deserialize)]
 struct Remedy {
-    /// Plain text, with code between backticks.
+    /// HTML, in which `DOCS` stands for the URL of the directory `docs`.
     action: String,
     /// File name in `docs/troubleshooting`.
     page: String,
@@ -174,10 +176,9 @@ static REMEDIES: LazyLock<BTreeMap<String, Remedy>> =
 /// Returns the advice of the troubleshooting guide for a reason, with a link to the guide.
 pub fn remedy(reason: &str) -> Option<Markup> {
     let Remedy { action, page } = REMEDIES.get(reason)?;
+    let docs = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs");
     Some(html! {
-        @for (index, part) in action.split('`').enumerate() {
-            @if index % 2 == 1 { code { (part) } } @else { (part) }
-        }
-        " " a href={ (env!("CARGO_PKG_REPOSITORY")) "/blob/main/docs/troubleshooting/" (page) } { "Troubleshooting guide" }
+        (PreEscaped(action.replace("DOCS", docs)))
+        " " a href={ (docs) "/troubleshooting/" (page) } { "Troubleshooting guide" }
     })
 }

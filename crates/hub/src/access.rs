@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use backlot_api::fleet::{Address, GROUP};
+use backlot_console::limiter::RequestPermit;
 use backlot_core::fleet::columns;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::StatusCode;
@@ -25,7 +26,6 @@ use tokio::time::Instant;
 
 use crate::context::Hub;
 use crate::failure::Failure;
-use crate::limiter::RequestPermit;
 use crate::view::{Entry, View};
 
 /// How long the result of a `SubjectAccessReview` is cached, and therefore how long a watch

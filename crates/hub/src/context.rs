@@ -1,11 +1,14 @@
 //! Shared state of the hub.
 
+use backlot_console::limiter::RequestLimiter;
 use kube::Client;
 use tokio::sync::Semaphore;
 
-use crate::limiter::RequestLimiter;
 use crate::metrics::Metrics;
 use crate::view::View;
+
+/// Includes the watches of kubectl and other clients of the fleet API.
+const MAX_REQUESTS_PER_USER: usize = 32;
 
 /// State shared by the hub's servers and controllers.
 pub struct Hub {
@@ -26,7 +29,7 @@ impl Hub {
             client,
             view: View::default(),
             metrics: Metrics::default(),
-            limiter: RequestLimiter::default(),
+            limiter: RequestLimiter::new(MAX_REQUESTS_PER_USER),
             reviews: Semaphore::new(32),
         }
     }

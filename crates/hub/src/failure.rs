@@ -61,6 +61,12 @@ impl From<Failure> for backlot_console::Failure {
     }
 }
 
+impl From<backlot_console::Failure> for Failure {
+    fn from(backlot_console::Failure { code, message }: backlot_console::Failure) -> Self {
+        Self { code, message }
+    }
+}
+
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         (self.code, Json(self.status())).into_response()

@@ -35,7 +35,6 @@ mod context;
 mod controllers;
 mod failure;
 mod https;
-mod limiter;
 mod metrics;
 mod run;
 mod standby;

@@ -182,7 +182,7 @@ fn console(
     let prometheus = prometheus_url.map(|url| Prometheus::at_url(url, prometheus_site_label));
     Ok(backlot_console::app(Console {
         backend,
-        authenticator: Authenticator::tokens(with_deadlines(&config.try_into()?)),
+        authenticator: Authenticator::tokens(sites::limits::for_requests(config.try_into()?)),
         prometheus: prometheus.transpose()?,
     }))
 }

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -16,6 +16,8 @@ use tokio::time::{sleep, timeout};
 /// Maximum number of forwarded connections per port.
 const MAX_CONNECTIONS: usize = 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a client may leave the leader's data unread.
+const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Forwards the connections of `listener` to `port` at the host of `leader`, which is an
 /// `address:port`. While no leader is known, new connections wait in the listen queue. Forwarded
@@ -51,20 +53,47 @@ pub async fn forward(
     }
 }
 
+/// Ends when the leader closes its connection, so the leader's timeouts also free the slots here.
 async fn relay(mut client: TcpStream, leader: SocketAddr) -> std::io::Result<()> {
     let mut upstream = timeout(CONNECT_TIMEOUT, TcpStream::connect(leader)).await??;
     client.set_nodelay(true)?;
     upstream.set_nodelay(true)?;
-    copy_bidirectional(&mut client, &mut upstream)
-        .await
-        .map(drop)
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_leader, mut to_leader) = upstream.split();
+    let requests = async {
+        copy(&mut from_client, &mut to_leader).await?;
+        to_leader.shutdown().await?;
+        std::future::pending().await
+    };
+    let responses = async {
+        let mut buffer = vec![0; 8 << 10];
+        while let length @ 1.. = from_leader.read(&mut buffer).await? {
+            timeout(WRITE_TIMEOUT, to_client.write_all(&buffer[..length])).await??;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        failed = requests => failed,
+        ended = responses => ended,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
     use super::*;
+
+    #[tokio::test]
+    async fn a_silent_client_does_not_keep_its_slot_after_the_leader_has_closed() {
+        let own = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let leader = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(own.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = own.accept().await.unwrap();
+        let relaying = tokio::spawn(relay(accepted, leader.local_addr().unwrap()));
+        leader.accept().await.unwrap().0.write_u8(1).await.unwrap();
+        let ended = timeout(Duration::from_secs(30), relaying).await;
+        ended.unwrap().unwrap().unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), 1);
+    }
 
     #[tokio::test]
     async fn connections_wait_for_a_leader_and_end_only_when_another_one_takes_over() {

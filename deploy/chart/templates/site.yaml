@@ -18,6 +18,7 @@ rules:
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [get, list, watch]}
 - {apiGroups: [backlot.dev], resources: [databaseclasses, databaseimages], verbs: [get, list]}
 - {apiGroups: [backlot.dev], resources: [backupstores, databaseaccounts, databasebackups, databaseoperations], verbs: [list]}
+- {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [get]}
 - {apiGroups: [""], resources: [events], verbs: [list]}
 {{- if eq .Values.site.access "Edit" }}
 - {apiGroups: [backlot.dev], resources: [databases], verbs: [create, patch]}
@@ -25,7 +26,7 @@ rules:
 # To find the BackupStores that select a namespace.
 - {apiGroups: [""], resources: [namespaces], verbs: [get]}
 # A LocalDatabaseLink has no effect without the owner's LinkGrant.
-- {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [get, create, update]}
+- {apiGroups: [backlot.dev], resources: [localdatabaselinks], verbs: [create, update]}
 # For change previews.
 - {apiGroups: [backlot.dev], resources: [databasequotas], verbs: [list]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list]}
@@ -70,37 +71,45 @@ spec:
       expression: >-
         oldObject != null ? dyn(oldObject) :
           dyn({'metadata': dyn({}), 'spec': dyn({'deletionPolicy': dyn('Retain'), 'paused': dyn(false), 'placement': dyn({})})})
+  # With the reason Forbidden, the console shows the YAML of a change that it may not apply.
   validations:
     - message: A hub may create Databases only in namespaces with the label backlot.dev/hub-may-create=true.
+      reason: Forbidden
       expression: >-
         !variables.isDatabase || oldObject != null ||
         namespaceObject.metadata.?labels[?'backlot.dev/hub-may-create'].orValue('') == 'true'
     - message: A hub may set only the spec of a LocalDatabaseLink.
+      reason: Forbidden
       expression: >-
         !variables.isLink ||
         ['labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field]) &&
         variables.is.metadata.?finalizers.orValue([]) == (oldObject == null ? ['backlot.dev/unlink'] : variables.was.metadata.?finalizers.orValue([]))
     - message: A hub may set only version, members, resources, storage and config of a Database.
+      reason: Forbidden
       expression: >-
         !variables.isDatabase || [variables.is, variables.was].all(state, state.spec.all(field,
           field in ['className', 'config', 'members', 'resources', 'storage', 'version'] ||
           oldObject == null && field in ['backup', 'durability', 'restoreFrom'] ||
           variables.is.spec[?field] == variables.was.spec[?field])) &&
         ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])
-    # A new Database can adopt retained volumes, and its retention policy would then expire their backups.
-    - message: A hub may not set a retention policy, mask data, or restore from another namespace.
+    # Unless it is restored, a new Database can adopt retained volumes. Any backup policy, even the
+    # default one, could then expire their backups.
+    - message: A hub may not mask data, restore from another namespace, or set spec.backup except in a restored Database.
+      reason: Forbidden
       expression: >-
         !variables.isDatabase || oldObject != null || (has(variables.is.spec.restoreFrom) ?
           !variables.is.spec.restoreFrom.databaseName.contains('/') &&
           !has(variables.is.spec.restoreFrom.maskName) && !has(variables.is.spec.restoreFrom.maskStatements) :
-          !variables.is.spec.?backup.?retention.hasValue())
+          !has(variables.is.spec.backup))
     - message: A hub may request only backups, and restarts and switchovers that lose no data.
+      reason: Forbidden
       expression: >-
         variables.isDatabase || variables.isLink ||
         ['finalizers', 'labels', 'ownerReferences'].all(field, !variables.is.metadata[?field].hasValue()) &&
         variables.is.spec.all(field, field in ['databaseName', 'method'] ||
           field in ['restart', 'switchover'] && !variables.is.spec[field].?acceptDataLoss.orValue(false))
     - message: A hub sets only Backlot's own annotations.
+      reason: Forbidden
       expression: >-
         [variables.is, variables.was].all(state, state.metadata.?annotations.orValue({}).all(key,
           key in ['backlot.dev/approved', 'backlot.dev/edited-by', 'backlot.dev/rollout'] ||

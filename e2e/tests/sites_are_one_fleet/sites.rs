@@ -95,7 +95,7 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
     let class = &fleet.profile.class;
     create_with("Database", json!({"className": class, "restoreFrom": from}))?;
     for (field, harm) in [
-        ("backup", json!({"storeName": "shop", "retention": {}})),
+        ("backup", json!({"storeName": "shop"})),
         (
             "restoreFrom",
             json!({"storeName": "shop", "databaseName": "billing/ledger"}),

@@ -3,8 +3,6 @@
 //! Every local process and every web page can reach a loopback port. A browser must therefore first
 //! open a URL with a random key, which only the user who started the console knows.
 
-use std::sync::{Mutex, PoisonError};
-
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::header::SET_COOKIE;
 use http::{HeaderMap, StatusCode};
@@ -14,14 +12,13 @@ use super::cookie;
 use crate::backend::User;
 use crate::failure::Failure;
 
-/// The only user of a local console, and the keys with which a browser becomes that user.
+/// The only user of a local console, and the key with which a browser becomes that user.
 pub struct Loopback {
     user: User,
     /// Browsers do not separate cookies by port, so the name contains it.
     cookie_name: String,
     session: u128,
     key: u128,
-    single_use_key: Mutex<Option<u128>>,
 }
 
 impl Loopback {
@@ -32,34 +29,18 @@ impl Loopback {
             cookie_name: format!("backlot-{port}"),
             session: rand::random(),
             key: rand::random(),
-            single_use_key: Mutex::default(),
         }
     }
 
-    /// Returns the path and query that sign a browser in.
+    /// Returns the path and query that sign a browser in. Do not pass it as the argument of a
+    /// process, which other users of the machine can read.
     pub fn sign_in_path(&self) -> String {
         format!("/sign-in?key={}", self.key)
     }
 
-    /// Like [`Self::sign_in_path`], but valid once. Use it as the argument of a process, which
-    /// other users of the machine can read.
-    pub fn single_use_sign_in_path(&self) -> String {
-        let key = rand::random();
-        *self
-            .single_use_key
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(key);
-        format!("/sign-in?key={key}")
-    }
-
     pub(crate) fn sign_in(&self, key: &str) -> Result<Response, Failure> {
         let key: u128 = key.parse().map_err(|_| unknown_browser())?;
-        let matches = |known: &u128| bool::from(known.ct_eq(&key));
-        let mut single_use = self
-            .single_use_key
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if !matches(&self.key) && single_use.take_if(|it| matches(it)).is_none() {
+        if !bool::from(self.key.ct_eq(&key)) {
             return Err(unknown_browser());
         }
         let (name, session) = (&self.cookie_name, self.session);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::dialog::{Form, REQUEST_ID};
 use super::proposal::{Proposal, Write};
 use crate::backend::Purpose;
+use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
 use crate::html::layout::path;
@@ -42,6 +43,8 @@ pub fn is_running(subject: &Subject) -> bool {
 /// need it, so a Database with a broken class can still be deleted.
 pub struct Context {
     pub subject: Subject,
+    /// Whether the backend allows the purpose `Administer`.
+    pub may_administer: bool,
     class: Result<Class, Failure>,
     backups: Result<Vec<DatabaseBackup>, Failure>,
     operations: Result<Vec<DatabaseOperation>, Failure>,
@@ -49,7 +52,7 @@ pub struct Context {
 }
 
 impl Context {
-    pub async fn load(subject: Subject) -> Self {
+    pub async fn load(caller: &Caller, subject: Subject) -> Self {
         let (class, backups, operations, stores) = tokio::join!(
             Class::of(&subject.client, &subject.database),
             subject.backups(),
@@ -57,6 +60,10 @@ impl Context {
             backup_stores(&subject.client, &subject.at.namespace),
         );
         Self {
+            may_administer: caller
+                .client(Purpose::Administer, &subject.at)
+                .await
+                .is_ok(),
             class: class.map_err(Failure::from),
             stores: stores.map_err(Failure::from),
             subject,

@@ -6,11 +6,13 @@ use axum::extract::{Path, Query};
 use axum::response::Response;
 use backlot_api::database_class::Preset;
 use backlot_api::fleet::Address;
-use backlot_api::{BackupStore, Shared};
+use backlot_api::{BackupStore, Shared, labels};
 use backlot_client::class::{self, Class};
 use backlot_client::manifests;
-use http::Method;
-use kube::ResourceExt;
+use http::{Method, StatusCode};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::api::ListParams;
+use kube::{Api, Client, ResourceExt};
 use maud::{Markup, html};
 use serde_json::json;
 
@@ -86,10 +88,20 @@ pub(crate) async fn handle(
     axum::Form(values): axum::Form<FormValues>,
 ) -> Result<Response, Failure> {
     let client = caller.client(Purpose::Create, &at).await?;
+    let may_administer = caller.client(Purpose::Administer, &at).await.is_ok();
+    let mut stores = class::backup_stores(&client, &at.namespace).await?;
+    if !may_administer {
+        refuse_adoption(&client, &at).await?;
+        // A site lets the hub set no backup policy, so only the inherited one is available.
+        let inherited = stores
+            .into_iter()
+            .find(|it| it.spec.default_policy.is_some());
+        stores = Vec::from_iter(inherited);
+    }
     let creation = Creation {
         class: Class::read(&client, values.get("class"), None).await?,
-        stores: class::backup_stores(&client, &at.namespace).await?,
-        may_import: caller.client(Purpose::Administer, &at).await.is_ok(),
+        stores,
+        may_administer,
         at,
     };
     let dialog = Dialog {
@@ -103,11 +115,27 @@ pub(crate) async fn handle(
     Ok(Box::pin(dialog.respond(&method, values, &|it| creation.propose(it))).await)
 }
 
+/// Fails if a new Database at `at` would adopt the volumes of a deleted one. Its retention policy
+/// would then expire the deleted Database's backups.
+async fn refuse_adoption(client: &Client, at: &Address) -> Result<(), Failure> {
+    let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &at.namespace);
+    let own = ListParams::default().labels(&format!("{}={}", labels::DATABASE, at.name));
+    if api.list_metadata(&own).await?.items.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "Volumes of a Database named {} exist at this site. Choose another name. To adopt retained \
+         volumes, use kubectl at the site.",
+        at.name
+    );
+    Err(Failure::new(StatusCode::CONFLICT, message))
+}
+
 struct Creation {
     at: Address,
     class: Class,
     stores: Vec<Shared<BackupStore>>,
-    may_import: bool,
+    may_administer: bool,
 }
 
 impl Creation {
@@ -130,7 +158,7 @@ impl Creation {
             "Engine settings",
             spec_fields::settings(manifest, [].iter()),
         ));
-        if self.may_import && manifest.import.is_some() {
+        if self.may_administer && manifest.import.is_some() {
             sections.push(Section::advanced(
                 "Import an existing database",
                 import_fields(),
@@ -172,7 +200,9 @@ impl Creation {
         let mut choices: Vec<_> = choices.collect();
         // A default policy applies to every Database that has no policy of its own.
         if stores.clone().all(|it| it.spec.default_policy.is_none()) {
-            let why = if choices.is_empty() {
+            let why = if !self.may_administer {
+                "The hub can use only a BackupStore with a default policy. Schedule backups at the site"
+            } else if choices.is_empty() {
                 "No BackupStore is available to this namespace and engine"
             } else {
                 "For disposable data"

@@ -57,7 +57,8 @@ pub const UPGRADE: Change = Change {
 fn upgrade_form(context: &Context) -> Result<Form, Failure> {
     let (class, database) = (context.class()?, &context.subject.database);
     let mut fields = vec![spec_fields::version(&class.object)];
-    fields.extend(class.manifest.import.as_ref().map(|_| {
+    let has_strategies = class.manifest.import.is_some() && context.may_administer;
+    fields.extend(has_strategies.then(|| {
         Field::new(
             "/spec/changes/upgradeStrategy",
             "Strategy",

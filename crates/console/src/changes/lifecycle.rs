@@ -87,12 +87,7 @@ pub const DELETE: Change = Change {
     form: no_form,
     propose: |context, _| {
         let database = &context.subject.database;
-        // The finalizer deletes the volumes. It outlasts a change of the policy until the operator
-        // has observed that change.
-        let mut finalizers = database.metadata.finalizers.iter().flatten();
-        let deletes_data = database.spec.deletion_policy == DeletionPolicy::Delete
-            || finalizers.any(|it| it == labels::FINALIZER);
-        let danger = if deletes_data {
+        let danger = if database.spec.deletion_policy == DeletionPolicy::Delete {
             "The data is permanently lost: with deletionPolicy: Delete, the volumes and \
              credentials are deleted with the database."
         } else {

@@ -23,6 +23,7 @@ use backlot_api::fleet::Address;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
 
+use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
@@ -31,52 +32,45 @@ use crate::subject::Subject;
 use change::{Change, Context};
 use dialog::Dialog;
 
-const ALL: [&Change; 17] = [
-    &accounts::ADD,
-    &edit::EDIT,
-    &edit::SCHEDULE_BACKUPS,
-    &edit::UPGRADE,
-    &import::CUTOVER,
-    &import::START,
-    &lifecycle::APPROVE,
-    &lifecycle::DELETE,
-    &lifecycle::START,
-    &lifecycle::STOP,
-    &operations::BACK_UP,
-    &operations::CANCEL,
-    &operations::RESTART,
-    &operations::SWITCH_OVER,
-    &restore::CLONE,
-    &restore::IN_PLACE,
-    &restore::TO_NEW_DATABASE,
-];
-
 /// The changes that every page of a Database offers.
-pub(crate) const TOOLBAR: [&str; 9] = [
-    "edit",
-    "back-up",
-    "clone",
-    "switch-over",
-    "restart",
-    "upgrade",
-    "stop",
-    "start",
-    "delete",
+pub(crate) const TOOLBAR: &[&Change] = &[
+    &edit::EDIT,
+    &operations::BACK_UP,
+    &restore::CLONE,
+    &operations::SWITCH_OVER,
+    &operations::RESTART,
+    &edit::UPGRADE,
+    &lifecycle::STOP,
+    &lifecycle::START,
+    &lifecycle::DELETE,
 ];
+pub(crate) const FOR_ACCOUNTS: &[&Change] = &[&accounts::ADD];
+pub(crate) const FOR_BACKUPS: &[&Change] = &[
+    &restore::TO_NEW_DATABASE,
+    &restore::IN_PLACE,
+    &edit::SCHEDULE_BACKUPS,
+];
+pub(crate) const FOR_IMPORTS: &[&Change] = &[&import::START, &import::CUTOVER];
+pub(crate) const FOR_PENDING_PLANS: &[&Change] = &[&lifecycle::APPROVE];
 
 fn find(path: &str) -> Option<&'static Change> {
-    ALL.into_iter().find(|it| it.path == path)
+    // The table of operations links to `CANCEL` in each row.
+    let groups = [
+        TOOLBAR,
+        FOR_ACCOUNTS,
+        FOR_BACKUPS,
+        FOR_IMPORTS,
+        FOR_PENDING_PLANS,
+        &[&operations::CANCEL],
+    ];
+    groups.concat().into_iter().find(|it| it.path == path)
 }
 
-/// Renders links to those of the changes `paths` that apply to the Database and are open to the
-/// user.
-pub(crate) async fn buttons(caller: &Caller, subject: &Subject, paths: &[&str]) -> Markup {
+/// Renders links to those `changes` that apply to the Database and are open to the user.
+pub(crate) async fn buttons(caller: &Caller, subject: &Subject, changes: &[&Change]) -> Markup {
     let mut offered = vec![];
-    for name in paths {
-        if let Some(change) = find(name)
-            && (change.applies)(subject)
-            && caller.client(change.purpose, &subject.at).await.is_ok()
-        {
+    for change in changes {
+        if (change.applies)(subject) && caller.client(change.purpose, &subject.at).await.is_ok() {
             offered.push(change);
         }
     }
@@ -98,13 +92,15 @@ pub(crate) async fn handle(
         namespace,
         name,
     };
+    // A clone needs the permission to create, which does not include reading its source.
+    caller.client(Purpose::View, &at).await?;
     let subject = Subject::load(&caller, change.purpose, at).await?;
     let title = format!("{}: {}", change.label, caller.name_of(&subject.at));
     if !(change.applies)(&subject) {
         let message = format!("{title} is not possible in the current state of the database.");
         return Err(Failure::new(StatusCode::CONFLICT, message));
     }
-    let context = Box::pin(Context::load(subject)).await;
+    let context = Box::pin(Context::load(&caller, subject)).await;
     let dialog = Dialog {
         caller: &caller,
         client: &context.subject.client,

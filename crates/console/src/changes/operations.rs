@@ -130,7 +130,9 @@ fn with_risks(context: &Context, mut form: Form) -> Form {
             p.alert { "A leader change would lose data, so the operation waits unless you accept that. " (risks.join(" ")) }
         });
         let field = Field::new(ACCEPT_DATA_LOSS, "Accept the data loss", Kind::Flag, "");
-        form.sections[0].fields.push(field);
+        form.sections[0]
+            .fields
+            .extend(context.may_administer.then_some(field));
     }
     form
 }

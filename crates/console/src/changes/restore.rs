@@ -23,7 +23,8 @@ pub const CLONE: Change = Change {
     path: "clone",
     label: "Clone",
     purpose: Purpose::Create,
-    applies: has_backups,
+    // A clone restores the latest backup in the store, which a volume snapshot is not.
+    applies: |it| (it.status.backup.iter()).any(|it| it.last_backup_time.is_some()),
     form: |context, _| Ok(with_new_name(context, Form::new("Clone", vec![]), "clone")),
     propose: to_new_database,
 };

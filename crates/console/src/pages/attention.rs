@@ -20,7 +20,12 @@ const MAX_EXAMPLES: usize = 5;
 
 pub(crate) async fn show(caller: Caller) -> Result<Page, Failure> {
     let (inventory, links) = tokio::join!(caller.scope.inventory(), links::problems(&caller));
-    let (inventory, links) = (inventory?, links?);
+    let mut inventory = inventory?;
+    let links = links.unwrap_or_else(|failure| {
+        let warning = format!("The state of the links is unknown: {}", failure.message);
+        inventory.warnings.push(warning);
+        vec![]
+    });
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for database in &inventory.databases {
         for problem in problems::of(database) {

@@ -19,7 +19,7 @@ use crate::problems;
 const PAGE_SIZE: usize = 100;
 const FLAGS: [(&str, &str, Filter); 4] = [
     ("not-ready", "Not ready", Filter::NotReady),
-    ("behind", "Behind", Filter::Behind),
+    ("behind", "Outdated version", Filter::Behind),
     ("unverified", "No verified backup", Filter::Unverified),
     ("one-zone", "In one zone", Filter::OneZone),
 ];

@@ -4,37 +4,32 @@
 //!
 //! Invariant: sizes are bounded per response, per entry, per namespace and per site.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use backlot_api::DatabaseClass;
 use backlot_api::fleet::FleetDatabase;
-use backlot_api::{Database, DatabaseClass};
 use backlot_client::operator::Liveness;
+use backlot_client::undecoded::{PAGE_SIZE, Undecoded};
 use backlot_core::fleet::summary;
 use backlot_core::model::names::is_dns_label;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::deadline::WATCH_SECONDS;
-use backlot_kubeio::item::Item;
 use futures::StreamExt as _;
-use kube::api::{ListParams, ObjectMeta};
+use kube::api::ListParams;
 use kube::client::Body;
 use kube::runtime::watcher::{Config, Error, Event, watcher};
-use kube::{Api, Client, Resource};
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use kube::{Api, Client};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::limits::{self, PAGE_SIZE, Pace};
+use super::limits::{self, Pace};
 use crate::context::Hub;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum JSON size of a Database that is decoded. Only the name of a larger one is shown.
-const MAX_DATABASE_BYTES: usize = 512 << 10;
 /// Maximum JSON size of the cached Database summaries of one Kubernetes cluster, enough for about
 /// 10,000 typical Databases.
 const SITE_BYTES: usize = 20 << 20;
@@ -47,14 +42,14 @@ pub(super) async fn follow(
     site: &str,
     client: Client,
     operator_namespaces: &[String],
+    operator: &mut Liveness,
     listed_at: &mut Option<Instant>,
 ) -> Result<Infallible> {
     let client = counted(hub, site, client);
     let requests = limits::for_requests(client.clone());
     let pace = Arc::new(Pace::new());
     let watching = limits::for_watching(client, Arc::clone(&pace));
-    let mut operator = Liveness::default();
-    heartbeat(&requests, &mut operator, operator_namespaces).await?;
+    heartbeat(&requests, operator, operator_namespaces).await?;
     // The Databases are listed again whenever the operator goes down or comes back, because that
     // changes the summary of every one.
     loop {
@@ -63,7 +58,7 @@ pub(super) async fn follow(
         let state_changes = async {
             while operator.state() == state {
                 sleep(HEARTBEAT_INTERVAL).await;
-                heartbeat(&requests, &mut operator, operator_namespaces).await?;
+                heartbeat(&requests, operator, operator_namespaces).await?;
             }
             anyhow::Ok(())
         };
@@ -155,71 +150,6 @@ fn cause(error: Error) -> anyhow::Error {
     }
 }
 
-/// A Database of which only the identity has been decoded, so that a page of them takes no more
-/// memory than its JSON.
-#[derive(Clone, Debug)]
-struct Undecoded {
-    metadata: ObjectMeta,
-    json: Box<RawValue>,
-}
-
-impl<'de> Deserialize<'de> for Undecoded {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct Object {
-            metadata: Identity,
-        }
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Identity {
-            name: Option<String>,
-            namespace: Option<String>,
-            uid: Option<String>,
-            resource_version: Option<String>,
-        }
-        let json = Box::<RawValue>::deserialize(deserializer)?;
-        let Object { metadata } =
-            serde_json::from_str(json.get()).map_err(serde::de::Error::custom)?;
-        let metadata = ObjectMeta {
-            name: metadata.name,
-            namespace: metadata.namespace,
-            uid: metadata.uid,
-            resource_version: metadata.resource_version,
-            ..ObjectMeta::default()
-        };
-        Ok(Self { metadata, json })
-    }
-}
-
-impl Resource for Undecoded {
-    type DynamicType = ();
-    type Scope = <Database as Resource>::Scope;
-
-    fn kind((): &()) -> Cow<'_, str> {
-        Database::kind(&())
-    }
-
-    fn group((): &()) -> Cow<'_, str> {
-        Database::group(&())
-    }
-
-    fn version((): &()) -> Cow<'_, str> {
-        Database::version(&())
-    }
-
-    fn plural((): &()) -> Cow<'_, str> {
-        Database::plural(&())
-    }
-
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.metadata
-    }
-}
-
 fn entry(site: &str, item: &Undecoded) -> Result<FleetDatabase> {
     // Names become part of URL paths, and a name with a dot could impersonate another site's
     // Database.
@@ -228,17 +158,7 @@ fn entry(site: &str, item: &Undecoded) -> Result<FleetDatabase> {
         is_dns_label(&key.namespace) && is_dns_label(&key.name),
         "the site's API server returned the name {key}, which is not a valid Database name"
     );
-    if item.json.get().len() > MAX_DATABASE_BYTES {
-        return Ok(summary::truncated(summary::unreadable(
-            site,
-            &item.metadata,
-        )));
-    }
-    let item: Item<Database> = serde_json::from_str(item.json.get())?;
-    Ok(item.0.as_ref().map_or_else(
-        |_| summary::unreadable(site, item.meta()),
-        |it| summary::of(site, it),
-    ))
+    Ok(item.summary(site))
 }
 
 /// Tracks the JSON size of the cached Database summaries of one Kubernetes cluster, in bytes.

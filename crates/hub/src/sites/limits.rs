@@ -2,24 +2,25 @@
 //!
 //! Size alone is no bound: the three bytes `{},` in a list decode into a structure of kilobytes.
 
+use std::future::ready;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Bytes;
+use backlot_client::undecoded::PAGE_SIZE;
 use backlot_kubeio::deadline::{is_watch, with_deadlines};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::TryStreamExt as _;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, BodyStream, Full, Limited, StreamBody};
+use hyper::body::Frame;
 use kube::Client;
 use kube::client::Body;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until};
 use tower::BoxError;
 
-/// Number of Databases per list request. Kubernetes stores objects of up to 1.5 MiB, so a page of
-/// this size fits the response limit.
-pub(super) const PAGE_SIZE: u32 = 10;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const MAX_EVENT_BYTES: usize = 4 << 20;
 /// Maximum number of items, and of JSON objects, in a response that is decoded as a whole.
@@ -27,6 +28,11 @@ const MAX_ITEMS: usize = 5000;
 const MAX_OBJECTS: usize = 100_000;
 /// Maximum number of JSON objects in a response that is not a list.
 const MAX_SINGLE_OBJECTS: usize = 30_000;
+/// Average number of fields or elements that each permitted JSON object may have.
+const VALUES_PER_OBJECT: usize = 10;
+/// Maximum size of a list or a watch event without its Databases. serde buffers unknown fields
+/// there, at about a hundred bytes per JSON value.
+const MAX_ENVELOPE_BYTES: usize = 64 << 10;
 
 /// What a request, a watch event and a byte cost. They allow 500 requests, 5,000 events or 20 MB
 /// per second.
@@ -48,13 +54,13 @@ pub(super) fn for_watching(client: Client, pace: Arc<Pace>) -> Client {
             let is_watch = is_watch(&request);
             let (head, body) = client.send(request).await?.into_parts();
             let body = if !head.status.is_success() {
-                full(read_small(body).await?)
+                into_body(require(read(body).await?, is_small_response)?)
             } else if is_watch {
                 paced_events(body, pace)
             } else {
-                let list = read(body, PAGE_SIZE as usize).await?;
+                let list = require(read(body).await?, is_small_page)?;
                 pace.spend(cost(&list, 0)).await?;
-                full(list)
+                into_body(list)
             };
             Ok::<_, BoxError>(Response::from_parts(head, body))
         }
@@ -62,33 +68,32 @@ pub(super) fn for_watching(client: Client, pace: Arc<Pace>) -> Client {
     with_deadlines(&Client::new(service, "default"))
 }
 
-/// Wraps a client for all other requests to a site.
-pub(super) fn for_requests(client: Client) -> Client {
+/// Wraps a client for all other requests to a site, and for those of the console's users.
+pub(crate) fn for_requests(client: Client) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
         let client = client.clone();
         async move {
+            let is_log = request.uri().path().split('/').nth(7) == Some("log");
             let (head, body) = client.send(request).await?.into_parts();
-            Ok::<_, BoxError>(Response::from_parts(head, full(read_small(body).await?)))
+            let is_text = is_log && head.status.is_success();
+            let content = require(read(body).await?, |it| is_text || is_small_response(it))?;
+            Ok::<_, BoxError>(Response::from_parts(head, into_body(content)))
         }
     });
     with_deadlines(&Client::new(service, "default"))
 }
 
 fn too_large() -> BoxError {
-    "the response from the managed Kubernetes cluster is too large".into()
+    "the response from the Kubernetes cluster is too large".into()
 }
 
-fn full(content: Bytes) -> LimitedBody {
+fn into_body(content: Bytes) -> LimitedBody {
     Full::new(content)
         .map_err(|never| match never {})
         .boxed_unsync()
 }
 
-async fn read(body: Body, max_items: usize) -> Result<Bytes, BoxError> {
-    #[derive(Deserialize)]
-    struct List {
-        items: Vec<IgnoredAny>,
-    }
+async fn read(body: Body) -> Result<Bytes, BoxError> {
     let content = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
     let content = content.map_err(|error| {
         if error.is::<http_body_util::LengthLimitError>() {
@@ -97,60 +102,98 @@ async fn read(body: Body, max_items: usize) -> Result<Bytes, BoxError> {
             error
         }
     })?;
-    let content = content.to_bytes();
-    // A decoder also allocates the items that precede a syntax error.
-    let items = serde_json::from_slice(&content).map(|it: List| it.items.len());
-    let is_small = items.map_or_else(
-        |_| objects(&content) <= MAX_SINGLE_OBJECTS,
-        |it| it <= max_items,
-    );
-    is_small.then_some(content).ok_or_else(too_large)
+    Ok(content.to_bytes())
 }
 
-async fn read_small(body: Body) -> Result<Bytes, BoxError> {
-    let content = read(body, MAX_ITEMS).await?;
-    (objects(&content) <= MAX_OBJECTS)
-        .then_some(content)
-        .ok_or_else(too_large)
+fn require(content: Bytes, is_small: impl Fn(&[u8]) -> bool) -> Result<Bytes, BoxError> {
+    is_small(&content).then_some(content).ok_or_else(too_large)
 }
 
-/// Returns an upper bound of the number of structures that `content` decodes into. serde also
+#[derive(Deserialize)]
+struct List<Item> {
+    items: Vec<Item>,
+}
+
+/// Counts the items of a list without allocating them. `None` if `content` is not a list.
+fn count_items(content: &[u8]) -> Option<usize> {
+    let list: List<IgnoredAny> = serde_json::from_slice(content).ok()?;
+    Some(list.items.len())
+}
+
+/// Whether a response may be decoded as a whole.
+fn is_small_response(content: &[u8]) -> bool {
+    match count_items(content) {
+        Some(items) => items <= MAX_ITEMS && has_few_values(content, MAX_OBJECTS),
+        // A decoder also allocates the items that precede a syntax error.
+        None => has_few_values(content, MAX_SINGLE_OBJECTS),
+    }
+}
+
+/// Whether a page of Databases may be decoded, apart from the Databases themselves.
+fn is_small_page(content: &[u8]) -> bool {
+    let item_bytes = || {
+        let list: List<&RawValue> = serde_json::from_slice(content).ok()?;
+        Some(list.items.iter().map(|it| it.get().len()).sum::<usize>())
+    };
+    let is_short = count_items(content).map(|it| it <= PAGE_SIZE as usize);
+    let item_bytes = (is_short == Some(true)).then(item_bytes).flatten();
+    is_short != Some(false) && content.len() - item_bytes.unwrap_or(0) <= MAX_ENVELOPE_BYTES
+}
+
+/// Whether a watch event may be decoded, apart from its Database.
+fn is_small_event(line: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct Event<'a> {
+        #[serde(borrow)]
+        object: &'a RawValue,
+    }
+    // serde buffers an object that precedes the type. It decodes errors and bookmarks completely.
+    let has_database = [
+        r#"{"type":"ADDED","#,
+        r#"{"type":"MODIFIED","#,
+        r#"{"type":"DELETED","#,
+    ]
+    .iter()
+    .any(|start| line.starts_with(start.as_bytes()));
+    let is_mostly_database = || {
+        serde_json::from_slice(line)
+            .is_ok_and(|it: Event<'_>| line.len() - it.object.get().len() <= MAX_ENVELOPE_BYTES)
+    };
+    line.len() <= MAX_ENVELOPE_BYTES || has_database && is_mostly_database()
+}
+
+/// Whether `content` decodes into at most `max_objects` structures of typical size. serde also
 /// decodes a structure from an array.
-fn objects(content: &[u8]) -> usize {
-    let is_json = content
-        .trim_ascii_start()
-        .first()
-        .is_some_and(|it| b"{[".contains(it));
-    content
-        .iter()
-        .filter(|it| is_json && b"{[".contains(it))
-        .count()
+fn has_few_values(content: &[u8], max_objects: usize) -> bool {
+    let count = |bytes: &[u8]| content.iter().filter(|it| bytes.contains(it)).count();
+    count(b"{[") <= max_objects && count(b",") <= max_objects * VALUES_PER_OBJECT
 }
 
+/// Passes on complete events only, after checking their size and waiting for their allowance.
 fn paced_events(body: Body, pace: Arc<Pace>) -> LimitedBody {
-    let mut event_bytes = 0;
+    let mut line = vec![];
     let frames = BodyStream::new(body)
         .err_into::<BoxError>()
-        .then(move |frame| {
-            let data = frame
-                .as_ref()
-                .ok()
-                .and_then(|it| it.data_ref())
-                .map_or(&[][..], |it| it);
-            let (mut events, mut is_small) = (0, true);
+        .and_then(move |frame| {
+            let data = frame.into_data().unwrap_or_default();
+            let (mut complete, mut events, mut is_small) = (vec![], 0, true);
             for part in data.split_inclusive(|it| *it == b'\n') {
-                event_bytes += part.len();
-                is_small &= event_bytes <= MAX_EVENT_BYTES;
+                line.extend_from_slice(part);
+                is_small &= line.len() <= MAX_EVENT_BYTES;
                 if part.ends_with(b"\n") {
-                    (event_bytes, events) = (0, events + 1);
+                    is_small &= is_small_event(&line);
+                    complete.append(&mut std::mem::take(&mut line));
+                    events += 1;
                 }
             }
-            let (pace, cost) = (Arc::clone(&pace), cost(data, events));
+            let (pace, cost) = (Arc::clone(&pace), cost(&data, events));
             async move {
                 pace.spend(cost).await?;
-                if is_small { frame } else { Err(too_large()) }
+                require(complete.into(), |_| is_small).map(Frame::data)
             }
         });
+    // kube's line reader would take an empty frame for the end of the stream.
+    let frames = frames.try_filter(|it| ready(it.data_ref().is_some_and(|it| !it.is_empty())));
     StreamBody::new(frames).boxed_unsync()
 }
 

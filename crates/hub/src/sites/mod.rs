@@ -8,9 +8,10 @@
 mod credentials;
 mod follow;
 mod inventory;
-mod limits;
+pub(crate) mod limits;
 pub mod tunnel;
 
+use backlot_client::operator::Liveness;
 use backlot_kubeio::errors::describe;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -98,9 +99,12 @@ impl Sites {
 
     async fn keep_connected(self: Arc<Self>, site: String, connection: Connection) {
         let mut backoff = Duration::ZERO;
+        // It outlasts connections, because an uninstalled operator leaves no trace at the site.
+        let mut operator = Liveness::default();
         loop {
             let mut listed_at = None;
-            let Err(error) = Box::pin(self.connect_once(&site, &connection, &mut listed_at)).await;
+            let connected = self.connect_once(&site, &connection, &mut operator, &mut listed_at);
+            let Err(error) = Box::pin(connected).await;
             let is_flooding = error.is::<limits::Flooding>();
             if !is_flooding && listed_at.is_some_and(|at| at.elapsed() >= STABLE_CONNECTION_AGE) {
                 backoff = Duration::ZERO;
@@ -136,6 +140,7 @@ impl Sites {
         &self,
         site: &str,
         connection: &Connection,
+        operator: &mut Liveness,
         listed_at: &mut Option<Instant>,
     ) -> Result<Infallible> {
         let (client, lifetime) = match connection {
@@ -152,7 +157,7 @@ impl Sites {
             Connection::Invalid { message, .. } => bail!("{message}"),
         };
         let namespaces = &self.settings.operator_namespaces;
-        let following = follow::follow(&self.hub, site, client, namespaces, listed_at);
+        let following = follow::follow(&self.hub, site, client, namespaces, operator, listed_at);
         let followed = timeout(lifetime, following).await;
         followed.ok().context(
             "the credentials from the site's credential plugin expire too soon; \

@@ -344,7 +344,7 @@ async fn a_local_console_serves_only_the_browser_that_has_its_key() {
         review(kube::Client::new(as_dba, "default")).await.unwrap(),
         8000,
     );
-    let (lasting, single_use) = (loopback.sign_in_path(), loopback.single_use_sign_in_path());
+    let lasting = loopback.sign_in_path();
     let app = console(cluster(&world), Authenticator::Loopback(loopback));
     let get = async |path: &str, cookie: &str| {
         call(
@@ -354,13 +354,7 @@ async fn a_local_console_serves_only_the_browser_that_has_its_key() {
         )
         .await
     };
-    for (path, code) in [
-        ("/", 401),
-        ("/sign-in?key=1", 401),
-        (&single_use, 303),
-        (&single_use, 401),
-        (&lasting, 303),
-    ] {
+    for (path, code) in [("/", 401), ("/sign-in?key=1", 401), (&lasting, 303)] {
         assert_eq!(get(path, "backlot-8000=1").await.status(), code, "{path}");
     }
     let cookie = get(&lasting, "").await.headers()["set-cookie"]
@@ -397,4 +391,78 @@ async fn volumes_of_an_earlier_cluster_do_not_refuse_the_plan_of_a_user_without_
     };
     world.connection.inject(secrets, Fault::Forbidden);
     assert_eq!(plan().await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_permission_to_create_does_not_reveal_the_source_of_a_clone() {
+    let world = World::new().await;
+    let status = async |user, path| {
+        let request = Request::get(format!("/databases/east/shop/{path}"));
+        call(app(&world), as_user(user, request), "").await.status()
+    };
+    assert_eq!(status("creator", "cart/create?class=fake").await, 200);
+    assert_eq!(status("creator", "orders/restore").await, 403);
+    assert_eq!(status("dba", "orders/restore").await, 409, "no backups");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hub_does_not_create_a_database_that_would_adopt_retained_volumes() {
+    let world = World::new().await;
+    let labels = json!({"backlot.dev/database": "cart"});
+    world.server.insert_unchecked::<PersistentVolumeClaim>(
+        json!({"metadata": {"namespace": "shop", "name": "cart-0", "labels": labels}, "spec": {}}),
+    );
+    let request = post("/databases/east/shop/cart/create", "same-origin");
+    let response = call(app(&world), as_user("dba", request), "class=fake&apply=1").await;
+    assert!(response.body().contains("Choose another name"));
+    assert!(world.connection.writes().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finalizer_alone_does_not_announce_the_deletion_of_the_data() {
+    let world = World::new().await;
+    let edit = |it: &mut Database| {
+        it.finalizers_mut()
+            .push(backlot_api::labels::FINALIZER.into())
+    };
+    world.server.edit("shop", "orders", edit).unwrap();
+    let request = as_user("dba", Request::get("/databases/local/shop/orders/delete"));
+    let page = call(single_cluster(&world), request, "").await.into_body();
+    assert!(
+        page.contains("volumes and credentials are retained"),
+        "{page}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_cluster_warns_if_it_finds_no_operator_and_limits_each_user() {
+    let world = World::new().await;
+    let app = single_cluster(&world);
+    sleep_seconds(1).await;
+    let get = |user, path| call(app.clone(), as_user(user, Request::get(path)), "");
+    assert!(
+        get("dba", "/")
+            .await
+            .body()
+            .contains("No operator was found")
+    );
+    let reads = When::Matching {
+        method: None,
+        path: "/databases/orders".into(),
+        times: u64::MAX,
+    };
+    world.connection.inject(reads, Fault::Hang);
+    let stalled =
+        futures::future::join_all([(); 8].map(|()| get("dba", "/databases/local/shop/orders")));
+    let others = async {
+        sleep_seconds(1).await;
+        [
+            get("dba", "/").await.status(),
+            get("shopper", "/").await.status(),
+        ]
+    };
+    tokio::select! {
+        _ = stalled => panic!("the requests did not stall"),
+        codes = others => assert_eq!(codes, [429, 200]),
+    }
 }

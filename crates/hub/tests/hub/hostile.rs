@@ -7,6 +7,7 @@ use backlot_hub::Hub;
 use backlot_hub::settings::Settings;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::deadline::is_watch;
+use backlot_testkit::fault::{Fault, When};
 use futures::{StreamExt as _, stream};
 use http::{Request, Response};
 use http_body_util::StreamBody;
@@ -33,6 +34,11 @@ fn database(status: &str) -> String {
     format!(
         r#"{{"metadata": {metadata}, "spec": {{"className": "fake"}}, "status": {{{status}}}}}"#
     )
+}
+
+/// The start of a JSON object whose first field takes 50 times its size when it is buffered.
+fn unknown_field() -> String {
+    format!(r#"{{"x":[{}0],"#, "[[[0]]],".repeat(100_000))
 }
 
 fn bookmark() -> String {
@@ -78,7 +84,34 @@ fn site(hub: &Hub) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn a_site_that_sends_too_much_is_disconnected_with_the_cause() {
-    let floods: [(Flood, &str); 5] = [
+    let floods: [(Flood, &str); 8] = [
+        (
+            || {
+                (
+                    list("", "").replacen('{', &unknown_field(), 1),
+                    String::new(),
+                )
+            },
+            "too large",
+        ),
+        (
+            || {
+                (
+                    list("", ""),
+                    bookmark().replacen('{', &unknown_field(), 1) + "\n",
+                )
+            },
+            "too large",
+        ),
+        (
+            || {
+                (
+                    list("", ""),
+                    format!(r#"{{"object":{}"a":0}},"type":"ADDED"}}"#, unknown_field()) + "\n",
+                )
+            },
+            "too large",
+        ),
         (
             || (list(&["{}"; 1000].join(","), ""), String::new()),
             "too large",
@@ -123,6 +156,21 @@ async fn a_database_that_would_decode_into_gigabytes_is_listed_by_name() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_large_database_in_a_watch_event_does_not_disconnect_its_site() {
+    let hub = flooded(|| {
+        let object = database(&format!(r#""summary": "{}""#, "a".repeat(1 << 20)));
+        (
+            list("", ""),
+            format!(r#"{{"type":"ADDED","object":{object}}}"#) + "\n",
+        )
+    })
+    .await;
+    sleep_seconds(1).await;
+    assert_eq!(site(&hub)["connected"], true);
+    assert!(hub.view.databases.all()[0].state().truncated);
+}
+
+#[tokio::test(start_paused = true)]
 async fn databases_are_unknown_while_the_operator_is_down_for_longer_than_a_restart() {
     let server = cluster();
     let budget = json!({"metadata": {"namespace": "default", "name": "backlot-operator"}, "spec": {"maxUnavailable": 1}});
@@ -160,4 +208,21 @@ async fn databases_are_unknown_while_the_operator_is_down_for_longer_than_a_rest
             [health; 2]
         );
     }
+    server
+        .delete::<PodDisruptionBudget>("default", "backlot-operator", None)
+        .unwrap();
+    sleep_seconds(55).await;
+    let heartbeat = When::Matching {
+        method: None,
+        path: "/databaseclasses".into(),
+        times: 1,
+    };
+    world.connection.inject(heartbeat, Fault::Forbidden);
+    sleep_seconds(55).await;
+    let site = site(&world.hub);
+    assert_eq!(
+        json!([site["connected"], site["operator"]]),
+        json!([true, OperatorState::Down]),
+        "an uninstalled operator stays down after a reconnect"
+    );
 }

@@ -2,7 +2,8 @@
 //! `billing/ledger`.
 //!
 //! A token equals its user's name. `dba` has all permissions, `shopper` may read the namespace
-//! `shop`, and `outsider` has all permissions except on the site `east`.
+//! `shop`, `creator` may only create Databases, and `outsider` has all permissions except on the
+//! site `east`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,6 +166,7 @@ fn with_reviews(client: Client) -> Client {
                     attributes["namespace"] == "shop"
                         && (attributes["verb"] == "get" || attributes["verb"] == "list")
                 }
+                Some("creator") => attributes["verb"] == "create" || attributes["name"] == "east",
                 Some("outsider") => attributes["name"] != "east",
                 _ => {
                     return Ok(Response::builder()

@@ -25,7 +25,7 @@ pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page
     let restore = may_restore.then(|| format!("{}/restore", path(&subject.at)));
     let content = html! {
         (policy(&subject))
-        (changes::buttons(&caller, &subject, &["restore", "restore-in-place", "schedule-backups"]).await)
+        (changes::buttons(&caller, &subject, changes::FOR_BACKUPS).await)
         @match subject.backups().await {
             Ok(all) => {
                 (timeline(&subject, &all, restore.as_deref(), Timestamp::now()))

@@ -58,7 +58,7 @@ pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page
                 Ok(all) => (accounts(&all, may_reveal)),
                 Err(failure) => (unavailable("Accounts", &failure)),
             }
-            (changes::buttons(&caller, &subject, &["add-account"]).await)
+            (changes::buttons(&caller, &subject, changes::FOR_ACCOUNTS).await)
         }
     };
     Ok(frame(&caller, &subject, "Connect", &content, &html! {}).await)

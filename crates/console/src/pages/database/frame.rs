@@ -30,7 +30,7 @@ pub(super) async fn frame(
     let updated = html! {
         .summary {
             (health(&subject.summary))
-            (changes::buttons(caller, subject, &changes::TOOLBAR).await)
+            (changes::buttons(caller, subject, changes::TOOLBAR).await)
         }
         nav.tabs aria-label="Database" {
             @for (name, suffix) in TABS {

@@ -68,9 +68,14 @@ async fn read(caller: &Caller, subject: &Subject, values: &FormValues) -> Result
     };
     let text = members::read_log(&client, pod, &options).await?;
     let lines = text.lines().map(readable);
-    let matching: Vec<_> = lines
+    let mut matching: Vec<_> = lines
         .filter(|it| it.to_lowercase().contains(&filter))
         .collect();
+    // The API server cuts off the end of a log that exceeds the limit.
+    if i64::try_from(text.len()).is_ok_and(|it| it >= MAX_BYTES) {
+        let notice = "[Newer lines are missing, because the log is too large. Use kubectl logs.]";
+        matching.push(notice.to_owned());
+    }
     Ok(matching.join("\n"))
 }
 

@@ -71,7 +71,7 @@ fn card(subject: &Subject, member: &Member<'_>, knows_pods: bool) -> Markup {
             "Component",
             has_components.then(|| member.group.component.clone()),
         ),
-        ("Lag", member.lag().map(|it| it.to_string())),
+        ("Lag", member.lag().map(|it| format!("{it} log positions"))),
         ("Version", revision.map(|it| it.version.clone())),
         (
             "CPU",
@@ -105,11 +105,12 @@ pub(super) async fn link(caller: &Caller, subject: &Subject) -> Markup {
         return html! {};
     };
     let api = Api::<LocalDatabaseLink>::namespaced(subject.client.clone(), &subject.at.namespace);
-    let local = api.get(&subject.at.name).await.ok();
-    let is_two_way = local
-        .as_ref()
-        .is_some_and(|it| it.spec.topology == Topology::Peer);
-    let lag = local.and_then(|it| it.status?.lag);
+    let local = match api.get(&subject.at.name).await {
+        Ok(local) => local,
+        Err(error) => return unavailable(&format!("The link {}", linked.name), &error.into()),
+    };
+    let is_two_way = local.spec.topology == Topology::Peer;
+    let lag = local.status.and_then(|it| it.lag);
     let lag = lag.map_or("not measured at this site".to_owned(), |it| it.to_string());
     let own =
         html! { strong { (caller.name_of(&subject.at)) } small { (format!("{:?}", linked.role)) } };

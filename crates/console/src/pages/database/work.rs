@@ -30,7 +30,7 @@ pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
                 h2 { "Pending plan" }
                 ul { @for it in &plan.changes { li { (it) } } }
                 @for it in &plan.blockers { p { strong { "Blocked: " } (it) } }
-                (changes::buttons(caller, subject, &["approve"]).await)
+                (changes::buttons(caller, subject, changes::FOR_PENDING_PLANS).await)
             }
         } @else if let Some(progressing) = progressing {
             h2 { "Progress" }
@@ -51,7 +51,7 @@ pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
                 (bar("Import", import.progress))
                 @for it in &import.blockers { p { strong { "Blocked: " } (it) } }
                 @for it in &import.warnings { p { "Warning: " (it) } }
-                (changes::buttons(caller, subject, &["start-import", "cutover"]).await)
+                (changes::buttons(caller, subject, changes::FOR_IMPORTS).await)
             }
         }
         (operations(subject, subject.operations().await))

@@ -7,35 +7,45 @@ use http::StatusCode;
 
 use crate::failure::Failure;
 
-const MAX_PER_USER: usize = 32;
 /// Maximum concurrent requests of all users. Lower than a port's connection limit, which leaves
 /// room for the API server's health probes.
 const MAX_TOTAL: usize = 768;
 
-#[derive(Default)]
-pub(crate) struct RequestLimiter(Mutex<HashMap<String, Weak<()>>>);
+/// Counts the open requests of each user.
+pub struct RequestLimiter {
+    max_per_user: usize,
+    by_user: Mutex<HashMap<String, Weak<()>>>,
+}
 
 /// A permit for one request. Dropping it releases the permit.
-pub(crate) type RequestPermit = Arc<()>;
+pub type RequestPermit = Arc<()>;
 
 impl RequestLimiter {
-    /// Acquires a permit for one request by `user`. Fails with 429 if the per-user or total limit
-    /// of concurrent requests is reached.
+    /// Creates a limiter that allows each user `max_per_user` requests at a time.
+    pub fn new(max_per_user: usize) -> Self {
+        Self {
+            max_per_user,
+            by_user: Mutex::default(),
+        }
+    }
+
+    /// Acquires a permit for one request by `user`.
     ///
     /// # Errors
     ///
     /// Returns 429 if the per-user or total limit is reached.
     pub fn take(&self, user: &str) -> Result<RequestPermit, Failure> {
-        let mut by_user = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
         by_user.retain(|_, it| it.strong_count() > 0);
         let total: usize = by_user.values().map(Weak::strong_count).sum();
         let permit = by_user
             .get(user)
             .and_then(Weak::upgrade)
             .unwrap_or_default();
-        if total >= MAX_TOTAL || Arc::strong_count(&permit) > MAX_PER_USER {
+        if total >= MAX_TOTAL || Arc::strong_count(&permit) > self.max_per_user {
             let message = format!(
-                "too many requests and watches are open; the limit per user is {MAX_PER_USER}"
+                "too many requests and watches are open; the limit per user is {}",
+                self.max_per_user
             );
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
