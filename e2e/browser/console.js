@@ -125,6 +125,17 @@ const journeys = {
     await waitsFor(page, /orders-restart-\S+\s+In progress/);
     await waitsFor(page, /orders-restart-\S+\s+Complete/, 900);
     await waitsFor(page, isReady('orders'));
+
+    await press(page, 'link', 'Edit');
+    await fill(page, {Storage: '3Gi'});
+    await press(page, 'button', 'Show plan');
+    await apply(page, 'Database');
+    await press(page, 'link', 'Stop');
+    await apply(page, 'Database', 'orders');
+    await waitsFor(page, /\/orders\s+Stopped\s/);
+    await press(page, 'link', 'Start');
+    await apply(page, 'Database');
+    await waitsFor(page, isReady('orders'), 600);
   },
 
   async clone(page) {

@@ -76,26 +76,37 @@ async function edits(page, colleague) {
   await waitsFor(page, /orders\s+Ready/);
 }
 
+// Presses a button that shows a plan, checks the plan's YAML, and applies it.
+async function planAndApply(page, button, yaml) {
+  await press(page, 'button', button);
+  assert.match(await page.getByLabel('YAML', {exact: true}).textContent(), yaml);
+  await press(page, 'button', 'Apply this plan');
+}
+
 async function rollsOut(page) {
   await press(page, 'link', 'Rollouts');
   await inspect(page, 'rollouts');
   await press(page, 'link', 'New rollout');
   await fill(page, {Name: 'tuning', Class: given.class, Sites: 'west', Soak: '1s'});
-  await press(page, 'button', 'Create');
+  await press(page, 'button', 'Show plan');
   await reads(page, /must set version, image or config/);
   await inspect(page, 'new-rollout');
   await fill(page, {Settings: `${key}=${value}`});
   await page.getByLabel('Pause after canaries').check();
-  await press(page, 'button', 'Create');
+  await planAndApply(page, 'Show plan', /paused: true/);
   await waitsFor(page, /0\/3 done. Paused/);
   await expand(page, 'Skip databases');
   await page.getByRole('textbox').fill('west/billing');
-  await press(page, 'button', 'Skip');
-  await press(page, 'button', 'Resume');
+  await planAndApply(page, 'Skip', /skip:\s+- west\/billing/);
+  await planAndApply(page, 'Resume', /kind: DatabaseRollout/);
   await waitsFor(page, /1\/2 done. CanariesDone/);
   await inspect(page, 'rollout');
-  await press(page, 'button', 'Promote');
+  await planAndApply(page, 'Promote', /kind: DatabaseRollout/);
   await waitsFor(page, /2\/2 done. RolledOut/);
+  await press(page, 'button', 'Roll back');
+  await inspect(page, 'rollback');
+  await press(page, 'button', 'Apply this plan');
+  await reads(page, /Type tuning to confirm the rollback. Nothing was changed/);
 }
 
 // The developer can only read the namespace shop at the site west.

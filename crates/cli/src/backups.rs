@@ -62,7 +62,7 @@ pub async fn create(client: Client, arguments: BackupArguments) -> Result<()> {
             arguments.volume_snapshot_class,
         )
     };
-    let state = |it: DatabaseBackup| {
+    let state = async |it: DatabaseBackup| {
         let status = it.status.unwrap_or_default();
         (status.conditions, status.progress)
     };

@@ -180,7 +180,7 @@ impl DatabaseRef {
         &self,
         client: &Client,
         mut object: K,
-        state: fn(K) -> (Vec<Condition>, Option<Progress>),
+        state: impl AsyncFn(K) -> (Vec<Condition>, Option<Progress>),
     ) -> Result<()>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>
@@ -199,7 +199,7 @@ impl DatabaseRef {
         println!("{}/{name} created", K::kind(&()).to_lowercase());
         let mut progress = ProgressPrinter::default();
         loop {
-            let (conditions, transfer) = state(api.get(&name).await?);
+            let (conditions, transfer) = state(api.get(&name).await?).await;
             if let Some(failed) = find(&conditions, "Failed").filter(|it| it.status == "True") {
                 bail!("{}", failed.message);
             }

@@ -31,7 +31,7 @@ pub async fn operate(client: Client, database_ref: DatabaseRef, mut spec: Value)
     spec["databaseName"] = json!(database_ref.database);
     let operation = DatabaseOperation::new("", serde_json::from_value(spec)?);
     database_ref
-        .create_and_wait(&client, operation, |it| {
+        .create_and_wait(&client, operation, async |it| {
             (it.status.unwrap_or_default().conditions, None)
         })
         .await

@@ -33,12 +33,21 @@ impl Redactor {
     pub fn new(mut known: Vec<String>) -> Result<Self, regex::Error> {
         known.retain(|it| it.len() >= MIN_SECRET_LENGTH);
         known.sort_by_key(|it| Reverse(it.len()));
-        let quoted = r#"[eE]?'(?:[^'\\]|\\.|'')*'|'[^']*'|\\"[^"]*\\"|"[^"]*""#;
+        // Whether a backslash escapes a quote depends on the engine, so a match continues to the
+        // next separator, and never past the end of its line.
+        let quoted = [
+            r#"[eE]?'(?:[^'\\\n]|\\.|'')*'[^\s,;"]*"#,
+            r"'[^']*'",
+            r#"\\"[^"]*\\""#,
+            r#""(?:[^"\\]|\\.)*""#,
+            r"\$\w*\$.*?\$\w*\$",
+        ]
+        .join("|");
         let patterns = [
             r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----).*?(?:-----END [A-Z ]*-----|$)".to_owned(),
             r#"(://[^\s/:@"]*:)[^\s/"]+(?<end>@)"#.to_owned(),
             r"(?i)(authorization\W{1,5}(?:basic|bearer) )[\w+/=.~-]+".to_owned(),
-            format!(r#"(?i)((?:{SENSITIVE})\\?["']? ?[=:] *)(?:{quoted}|[^\s"]+)"#),
+            format!(r#"(?i)((?:{SENSITIVE})\\?["']? *[=:] *)(?:{quoted}|[^\s"]+)"#),
             format!(r"(?i)((?:password|identified(?: with \S+)? (?:by|as)) +)(?:{quoted})"),
             format!(r#"(?i)((?:requirepass|masterauth) +)(?:{quoted}|[^\s"]+)"#),
         ];
@@ -115,6 +124,10 @@ mod tests {
             "PASSWORD E'can\\'ary'",
             "PASSWORD 'ab''canary'",
             "IDENTIFIED WITH sha256_password BY 'canary'",
+            "PASSWORD 'x\\';\nPASSWORD 'canary'",
+            "PASSWORD $$canary$$",
+            r#"{"password":"ab\"canary"}"#,
+            "password   = canary",
             "requirepass canary",
             "default_pass = canary",
             "password=ab,canary",

@@ -7,6 +7,7 @@ use backlot_api::protection::RestoreFrom;
 use backlot_api::{Database, DatabaseBackup, DatabaseOperation};
 use backlot_client::class::Class;
 use backlot_client::manifests::{self, RecoveryPoint};
+use backlot_client::restores;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use kube::api::PostParams;
@@ -131,8 +132,11 @@ async fn in_place(
         println!("databaseoperation/{} created", created.name_any());
         return Ok(());
     }
-    let state = |it: DatabaseOperation| (it.status.unwrap_or_default().conditions, None);
-    database_ref.create_and_wait(client, operation, state).await
+    let state = async |it: DatabaseOperation| {
+        let progress = restores::in_place_progress(client, database).await;
+        (it.status.unwrap_or_default().conditions, progress)
+    };
+    Box::pin(database_ref.create_and_wait(client, operation, state)).await
 }
 
 fn ask_for_name(name: &str) -> Result<String> {

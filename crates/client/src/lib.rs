@@ -3,7 +3,7 @@
 //! - [`class`] reads a DatabaseClass with the manifest of one of its images.
 //! - [`manifests`] builds the objects that a user asks for, such as a clone of a Database.
 //! - [`preview`] predicts what the operator will do with a Database.
-//! - [`members`], [`events`] and [`operator`] observe running Databases.
+//! - [`members`], [`events`], [`restores`] and [`operator`] observe running Databases.
 //! - [`undecoded`] summarizes the Databases of a watch.
 //!
 //! Invariant: this crate changes no Kubernetes object.
@@ -18,6 +18,7 @@ pub mod manifests;
 pub mod members;
 pub mod operator;
 pub mod preview;
+pub mod restores;
 pub mod undecoded;
 
 mod error;

@@ -73,7 +73,7 @@ pub fn app(console: Console) -> Router {
             .route("/rollouts", get(rollouts::list))
             .route(
                 "/rollouts/{name}",
-                get(rollouts::show).post(rollouts::order),
+                get(rollouts::show).post(rollouts::command),
             );
     }
     router

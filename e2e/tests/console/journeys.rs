@@ -44,6 +44,10 @@ pub fn create_and_connect(team: &Team) -> Result<()> {
 pub fn inspect_and_operate(team: &Team) -> Result<()> {
     team.journey("inspect", json!({}))?;
     team.journey("operate", json!({}))?;
+    ensure!(
+        team.orders.get()?["spec"]["storage"]["size"] == "3Gi",
+        "the edit was not applied"
+    );
     team.orders.verify(1, RECORDS)
 }
 

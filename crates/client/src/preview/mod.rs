@@ -165,10 +165,13 @@ async fn missing_storage_class_notes(client: &Client, database: &Database) -> Ve
 /// caller's permissions allow.
 async fn observe(
     client: &Client,
-    database: Database,
+    mut database: Database,
     pods: Vec<Pod>,
     inspections: Inspections,
 ) -> Result<Snapshot> {
+    // Without a dry run, a new Database has no UID. A restore or an import would seem refused.
+    (database.metadata.uid)
+        .get_or_insert_with(|| "00000000-0000-0000-0000-000000000000".to_owned());
     let (name, namespace) = (
         database.name_any(),
         database.namespace().unwrap_or_default(),

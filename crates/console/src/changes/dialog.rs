@@ -19,7 +19,7 @@ use super::proposal::{Mode, Proposal};
 use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind, Section};
+use crate::html::fields::{Field, FormValues, Section, apply_button};
 use crate::html::layout::{alerts, code, path, table};
 
 /// Name of the hidden value that makes the names of requests unique.
@@ -184,7 +184,6 @@ impl Dialog<'_> {
             report,
             denial,
         } = review;
-        let confirmation = format!("Type {} to confirm", self.at.name);
         html! {
             form.plan method="post" aria-label="Plan" {
                 h2 { "Plan" }
@@ -200,11 +199,8 @@ impl Dialog<'_> {
                 (values.hidden())
                 @if let Some(denial) = denial {
                     (alerts([format!("You cannot apply this change here: {}", denial.message)]))
-                } @else if proposal.danger.is_some() {
-                    .narrow { (Field::new("confirm", &confirmation, Kind::Text, "").show(values)) }
-                    button.danger name="apply" value="yes" { "Apply this plan" }
                 } @else {
-                    button.primary name="apply" value="yes" { "Apply this plan" }
+                    (apply_button(proposal.danger.as_ref().map(|_| &*self.at.name), values))
                 }
             }
         }

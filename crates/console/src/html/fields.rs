@@ -254,6 +254,19 @@ impl Section {
     }
 }
 
+/// Renders the button that submits the value `apply`. A destructive plan also has the field
+/// `confirm`, into which the user types a name.
+pub fn apply_button(name_to_type: Option<&str>, values: &FormValues) -> Markup {
+    html! {
+        @if let Some(name) = name_to_type {
+            .narrow { (Field::new("confirm", &format!("Type {name} to confirm"), Kind::Text, "").show(values)) }
+            button.danger name="apply" value="yes" { "Apply this plan" }
+        } @else {
+            button.primary name="apply" value="yes" { "Apply this plan" }
+        }
+    }
+}
+
 /// Formats a JSON scalar without quotes.
 pub fn plain(value: &Value) -> String {
     value

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::caller::Caller;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind, Section};
+use crate::html::fields::{Field, FormValues, Kind, Section, apply_button};
 use crate::html::layout::{Page, alerts, code, live, named_table};
 
 pub(crate) async fn list(caller: Caller) -> Result<Page, Failure> {
@@ -64,58 +64,102 @@ fn manifest(rollout: &DatabaseRollout) -> String {
     serde_norway::to_string(&bare).unwrap_or_default()
 }
 
-pub(crate) async fn order(
+/// Shows the plan of a command such as Resume, or applies it.
+pub(crate) async fn command(
     caller: Caller,
     Path(name): Path<String>,
-    Form(values): Form<FormValues>,
-) -> Result<Redirect, Failure> {
-    if values.get("order") == "rollback" && values.get("confirm") != name {
+    Form(mut values): Form<FormValues>,
+) -> Result<Response, Failure> {
+    let (apply, typed_name) = (values.0.remove("apply"), values.0.remove("confirm"));
+    let command: RolloutCommand = serde_json::from_value(json!(values.0))?;
+    let rollout = get(&caller, &name).await?;
+    if let Some(message) = command.validation_error(&rollout) {
+        return Err(Failure::bad_request(message));
+    }
+    let name_to_type = (command == RolloutCommand::Rollback).then_some(&*name);
+    let patch = command.patch(&rollout);
+    if apply.is_none() {
+        let mut expected = json!(rollout);
+        json_patch::merge(&mut expected, &patch);
+        let expected = serde_json::from_value(expected)?;
+        let plan = plan(&effect(&command), &expected, &values, name_to_type);
+        let content = html! { p { a href={ "/rollouts/" (name) } { "Back" } } (plan) };
+        return Ok(caller
+            .page(&format!("Rollout {name}"), &content)
+            .into_response());
+    }
+    if name_to_type.is_some_and(|it| typed_name.as_deref().map(str::trim) != Some(it)) {
         let message = format!("Type {name} to confirm the rollback. Nothing was changed.");
         return Err(Failure::bad_request(message));
     }
-    let order: RolloutCommand = serde_json::from_value(json!(values.0))?;
-    let rollout = get(&caller, &name).await?;
-    if let Some(message) = order.validation_error(&rollout) {
-        return Err(Failure::bad_request(message));
-    }
-    let patch = Patch::Merge(order.patch(&rollout));
     api(&caller)
-        .patch(&name, &PatchParams::default(), &patch)
+        .patch(&name, &PatchParams::default(), &Patch::Merge(patch))
         .await?;
-    Ok(Redirect::to(&format!("/rollouts/{name}")))
+    Ok(Redirect::to(&format!("/rollouts/{name}")).into_response())
+}
+
+fn effect(command: &RolloutCommand) -> String {
+    match command {
+        RolloutCommand::Pause => "No further database is updated. Updates in progress finish.",
+        RolloutCommand::Resume => "The rollout continues with the next databases.",
+        RolloutCommand::Promote => "The rollout continues after its canaries.",
+        RolloutCommand::Retry => "The databases that failed or were refused are updated again.",
+        RolloutCommand::Rollback => {
+            "Restores the previous values of every updated database that is not skipped. The \
+             rollback starts immediately and respects the concurrency limits. It cannot be undone."
+        }
+        RolloutCommand::Skip { place } => return format!("The rollout leaves out {place}."),
+    }
+    .to_owned()
+}
+
+/// Renders the form that submits `values` again, to apply them.
+fn plan(
+    effect: &str,
+    expected: &DatabaseRollout,
+    values: &FormValues,
+    name_to_type: Option<&str>,
+) -> Markup {
+    html! {
+        form.plan method="post" aria-label="Plan" {
+            h2 { "Plan" }
+            p.alert[name_to_type.is_some()] { (effect) }
+            details { summary { "YAML for GitOps" } (code("YAML", &manifest(expected))) }
+            (values.hidden())
+            (apply_button(name_to_type, values))
+        }
+    }
 }
 
 pub(crate) async fn form(caller: Caller) -> Page {
-    form_with(&caller, None, &FormValues::default())
+    form_with(&caller, &html! {}, &FormValues::default())
 }
 
-/// Creates a paused rollout, so that the user can review its targets before any Database is
-/// updated.
-pub(crate) async fn create(caller: Caller, Form(values): Form<FormValues>) -> Response {
+/// Shows the plan of a new rollout, or creates it.
+pub(crate) async fn create(caller: Caller, Form(mut values): Form<FormValues>) -> Response {
+    let dry_run = values.0.remove("apply").is_none();
     let created = async {
         let mut object = json!({"metadata": {}, "spec": {"paused": true, "selector": {"className": ""}, "change": {}}});
-        json_patch::merge(
-            &mut object,
-            &values.patch(
-                fields().iter().flat_map(|it| &it.fields),
-                &FormValues::default(),
-            )?,
-        );
+        let sections = fields();
+        let all = sections.iter().flat_map(|it| &it.fields);
+        json_patch::merge(&mut object, &values.patch(all, &FormValues::default())?);
+        let options = PostParams {
+            dry_run,
+            field_manager: None,
+        };
         let new = serde_json::from_value(object)?;
-        Ok::<_, Failure>(
-            api(&caller)
-                .create(&PostParams::default(), &new)
-                .await?
-                .name_any(),
-        )
+        Ok::<_, Failure>(api(&caller).create(&options, &new).await?)
     };
     match created.await {
-        Ok(name) => Redirect::to(&format!("/rollouts/{name}")).into_response(),
-        Err(failure) => (
-            failure.code,
-            form_with(&caller, Some(&failure.message), &values),
-        )
-            .into_response(),
+        Ok(rollout) if dry_run => {
+            let effect = "The rollout is created paused, so that you can review the selected \
+                          databases before any is updated.";
+            form_with(&caller, &plan(effect, &rollout, &values, None), &values).into_response()
+        }
+        Ok(rollout) => Redirect::to(&format!("/rollouts/{}", rollout.name_any())).into_response(),
+        Err(Failure { code, message }) => {
+            (code, form_with(&caller, &alerts([message]), &values)).into_response()
+        }
     }
 }
 
@@ -175,6 +219,7 @@ fn controls(rollout: &DatabaseRollout) -> Markup {
     html! {
         form.row method="post" {
             @for (order, label, is_applicable) in buttons { @if is_open && is_applicable { button name="order" value=(order) { (label) } } }
+            @if !spec.rollback { button name="order" value="rollback" { "Roll back" } }
         }
         @if is_open {
             details {
@@ -182,26 +227,15 @@ fn controls(rollout: &DatabaseRollout) -> Markup {
                 form.narrow method="post" { (place.show(&FormValues::default())) button name="order" value="skip" { "Skip" } }
             }
         }
-        @if !spec.rollback {
-            details {
-                summary { "Roll back" }
-                form.narrow method="post" {
-                    p { "Restores the previous values of every updated database that is not skipped. The rollback starts immediately and respects the concurrency limits. It cannot be undone." }
-                    (Field::new("confirm", "Name of the rollout, to confirm", Kind::Text, "").show(&FormValues::default()))
-                    button.danger name="order" value="rollback" { "Roll back all" }
-                }
-            }
-        }
     }
 }
 
-fn form_with(caller: &Caller, problem: Option<&str>, values: &FormValues) -> Page {
+fn form_with(caller: &Caller, above: &Markup, values: &FormValues) -> Page {
     let content = html! {
-        (alerts(problem))
+        (above)
         form method="post" {
             @for section in fields() { (section.show(values)) }
-            p { "The rollout is created paused, so that you can review the selected databases." }
-            button.primary { "Create" }
+            p { button.primary { "Show plan" } }
         }
     };
     caller.page("New rollout", &content)

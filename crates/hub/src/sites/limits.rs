@@ -11,17 +11,21 @@ use backlot_client::undecoded::PAGE_SIZE;
 use backlot_kubeio::deadline::{is_watch, with_deadlines};
 use futures::TryStreamExt as _;
 use http::{Request, Response};
-use http_body_util::{BodyExt as _, BodyStream, Full, Limited, StreamBody};
+use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use hyper::body::Frame;
 use kube::Client;
 use kube::client::Body;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use tower::BoxError;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
+/// One client buffers at most `MAX_LARGE_READS` responses above this size at a time.
+const LARGE_RESPONSE_BYTES: usize = 256 << 10;
+const MAX_LARGE_READS: usize = 4;
 const MAX_EVENT_BYTES: usize = 4 << 20;
 /// Maximum number of items, and of JSON objects, in a response that is decoded as a whole.
 const MAX_ITEMS: usize = 5000;
@@ -53,14 +57,16 @@ pub(super) fn for_watching(client: Client, pace: Arc<Pace>) -> Client {
             pace.spend(REQUEST_COST).await?;
             let is_watch = is_watch(&request);
             let (head, body) = client.send(request).await?.into_parts();
-            let body = if !head.status.is_success() {
-                into_body(require(read(body).await?, is_small_response)?)
-            } else if is_watch {
+            let body = if is_watch && head.status.is_success() {
                 paced_events(body, pace)
             } else {
-                let list = require(read(body).await?, is_small_page)?;
-                pace.spend(cost(&list, 0)).await?;
-                into_body(list)
+                // An error is as small as an envelope. kube decodes a redirect like a success.
+                let content = require(read(body, &Semaphore::new(1)).await?, is_small_page)?;
+                pace.spend(cost(&content, 0)).await?;
+                let is_error = !head.status.is_success();
+                into_body(require(content, |it| {
+                    !is_error || it.len() <= MAX_ENVELOPE_BYTES
+                })?)
             };
             Ok::<_, BoxError>(Response::from_parts(head, body))
         }
@@ -70,13 +76,15 @@ pub(super) fn for_watching(client: Client, pace: Arc<Pace>) -> Client {
 
 /// Wraps a client for all other requests to a site, and for those of the console's users.
 pub(crate) fn for_requests(client: Client) -> Client {
+    let large_reads = Arc::new(Semaphore::new(MAX_LARGE_READS));
     let service = tower::service_fn(move |request: Request<Body>| {
-        let client = client.clone();
+        let (client, large_reads) = (client.clone(), Arc::clone(&large_reads));
         async move {
-            let is_log = request.uri().path().split('/').nth(7) == Some("log");
+            let is_log = is_pod_log(request.uri().path());
             let (head, body) = client.send(request).await?.into_parts();
             let is_text = is_log && head.status.is_success();
-            let content = require(read(body).await?, |it| is_text || is_small_response(it))?;
+            let content = read(body, &large_reads).await?;
+            let content = require(content, |it| is_text || is_small_response(it))?;
             Ok::<_, BoxError>(Response::from_parts(head, into_body(content)))
         }
     });
@@ -93,16 +101,28 @@ fn into_body(content: Bytes) -> LimitedBody {
         .boxed_unsync()
 }
 
-async fn read(body: Body) -> Result<Bytes, BoxError> {
-    let content = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-    let content = content.map_err(|error| {
-        if error.is::<http_body_util::LengthLimitError>() {
-            too_large()
-        } else {
-            error
+/// A log is text, which is not decoded. The path's end is no proof, because `log` is a valid name.
+fn is_pod_log(path: &str) -> bool {
+    let segments: Vec<_> = path.split('/').collect();
+    matches!(
+        segments[..],
+        ["", "api", "v1", "namespaces", _, "pods", _, "log"]
+    )
+}
+
+/// Reads a body of limited size. A large one waits for a permit of `large_reads`.
+async fn read(mut body: Body, large_reads: &Semaphore) -> Result<Bytes, BoxError> {
+    let (mut content, mut permit) = (vec![], None);
+    while let Some(frame) = body.frame().await {
+        content.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        if content.len() > MAX_RESPONSE_BYTES {
+            return Err(too_large());
         }
-    })?;
-    Ok(content.to_bytes())
+        if content.len() > LARGE_RESPONSE_BYTES && permit.is_none() {
+            permit = Some(large_reads.acquire().await?);
+        }
+    }
+    Ok(content.into())
 }
 
 fn require(content: Bytes, is_small: impl Fn(&[u8]) -> bool) -> Result<Bytes, BoxError> {
@@ -247,5 +267,45 @@ impl Pace {
             sleep_until(available_at).await;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answering(status: u16, body: String) -> Client {
+        let service = tower::service_fn(move |_: Request<Body>| {
+            let body = Body::from(body.clone().into_bytes());
+            ready(Response::builder().status(status).body(body))
+        });
+        Client::new(service, "default")
+    }
+
+    async fn is_passed_on(client: &Client, path: &str) -> bool {
+        let request = Request::get(path).body(Body::empty()).unwrap();
+        client.send(request).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn only_the_log_of_a_pod_may_have_any_number_of_values() {
+        let client = for_requests(answering(200, "[{},".repeat(100_000)));
+        assert!(is_passed_on(&client, "/api/v1/namespaces/a/pods/b/log").await);
+        assert!(
+            !is_passed_on(
+                &client,
+                "/apis/backlot.dev/v1beta1/namespaces/a/databases/log"
+            )
+            .await
+        );
+    }
+
+    #[tokio::test]
+    async fn no_status_code_lifts_the_limits_of_a_list() {
+        let list = format!(r#"{{"items": [], "x": [{}0]}}"#, "0,".repeat(100_000));
+        for status in [200, 300, 500] {
+            let client = for_watching(answering(status, list.clone()), Arc::new(Pace::new()));
+            assert!(!is_passed_on(&client, "/databases").await, "{status}");
+        }
     }
 }

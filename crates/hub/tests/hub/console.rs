@@ -423,7 +423,7 @@ async fn a_finalizer_alone_does_not_announce_the_deletion_of_the_data() {
     let world = World::new().await;
     let edit = |it: &mut Database| {
         it.finalizers_mut()
-            .push(backlot_api::labels::FINALIZER.into())
+            .push(backlot_api::labels::FINALIZER.into());
     };
     world.server.edit("shop", "orders", edit).unwrap();
     let request = as_user("dba", Request::get("/databases/local/shop/orders/delete"));

@@ -2,6 +2,7 @@
 
 use backlot_api::progress::Progress;
 use backlot_api::{DatabaseOperation, Reason};
+use backlot_client::restores;
 use backlot_core::fleet::columns::age;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -24,6 +25,16 @@ pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
     let members = status.ready_members.zip(status.desired_members);
     let restore = condition("Restored").filter(|it| it.status != "True");
     let restore_progress = status.backup.as_ref().and_then(|it| it.restore_progress);
+    let all_operations = subject.operations().await;
+    let is_restore = |it: &DatabaseOperation| it.spec.restore.is_some() && !it.is_over();
+    let mut in_place_progress = None;
+    if all_operations.iter().flatten().any(is_restore) {
+        in_place_progress = Box::pin(restores::in_place_progress(
+            &subject.client,
+            &subject.database,
+        ))
+        .await;
+    }
     html! {
         @if let Some(plan) = &status.pending_plan {
             section.plan {
@@ -54,7 +65,8 @@ pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
                 (changes::buttons(caller, subject, changes::FOR_IMPORTS).await)
             }
         }
-        (operations(subject, subject.operations().await))
+        (operations(subject, all_operations))
+        (bar("Restore in place", in_place_progress))
     }
 }
 
