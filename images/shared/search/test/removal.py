@@ -55,3 +55,17 @@ verbs["State"].call = Mock(side_effect=[{"nodes": {"node-2": stats}}, recoveries
 verbs["pending"] = lambda _, remaining_bytes: sys.exit(remaining_bytes)
 moving = shard("RELOCATING", "node-2")
 assert leave(moving, moving) == 700
+
+
+def exclusion_requests(excluded, nodes, voters):
+    """Returns the HTTP methods with which `node-2` is excluded from voting."""
+    state = Mock(excluded_voters=excluded, nodes=dict.fromkeys(nodes), voters=voters)
+    verbs["State"].exclude_voter(state, "node-2")
+    return [request.args[1] for request in state.call.call_args_list]
+
+
+# Exclusions of removed members must not accumulate up to the engine's limit.
+assert exclusion_requests({"node-3"}, {"node-2"}, {"node-2"}) == ["DELETE", "POST"]
+assert exclusion_requests({"node-3"}, {"node-2", "node-3"}, {"node-2"}) == ["POST"], "connected"
+assert exclusion_requests({"node-3"}, {"node-2"}, {"node-2", "node-3"}) == ["POST"], "still votes"
+assert exclusion_requests({"node-2"}, set(), set()) == [], "a repeated call changes nothing"

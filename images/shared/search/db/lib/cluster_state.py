@@ -100,6 +100,9 @@ class State:
         return self.set({f"{ALLOCATION}exclude._id": ",".join(sorted(nodes)) or None})
 
     def exclude_voter(self, node):
+        # The engine allows ten exclusions, and `release` does not run between two removals.
+        if self.excluded_voters and not self.excluded_voters & {node, *self.nodes, *self.voters}:
+            self.call("/_cluster/voting_config_exclusions?wait_for_removal=false", "DELETE")
         if node in self.voters or node not in self.excluded_voters:
             self.call(f"/_cluster/voting_config_exclusions?node_ids={node}&timeout=9s", "POST")
 
