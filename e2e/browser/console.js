@@ -25,6 +25,7 @@ async function apply(page, kind, name) {
     await fill(page, {[`Type ${name} to confirm`]: name});
   }
   await press(page, 'button', 'Apply this plan');
+  assert.ok(!await has(page, 'button', 'Apply this plan'), await page.getByRole('main').innerText());
 }
 
 async function openCreation(page, name) {
@@ -210,7 +211,7 @@ const journeys = {
     await fill(page, {Version: 'new'});
     await press(page, 'button', 'Show plan');
     await inspect(page, 'upgrade');
-    await apply(page, 'Database');
+    await apply(page, 'Database', await has(page, 'textbox', 'Type orders to confirm') && 'orders');
     const isDone = /UpToDate\s+True/;
     await waitsFor(page, new RegExp(`Review and approve|${isDone.source}`), 900);
     if (await has(page, 'link', 'Review and approve')) {

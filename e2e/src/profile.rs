@@ -120,6 +120,8 @@ pub struct Capabilities {
     pub refusals: Refusals,
     /// Supported import modes, the default first.
     pub import_modes: Vec<backlot_standard::import::ImportMode>,
+    /// The settings that a Database needs to be the source of a live import.
+    pub import_source_config: BTreeMap<String, String>,
     /// Supported upgrade paths.
     pub upgrade: Upgrade,
     /// Resources that can be increased without a restart.
@@ -229,6 +231,9 @@ impl Profile {
                 refusals: manifest.refusals,
                 rotates: manifest.secrets.iter().any(|it| it.rotation.is_some()),
                 version: versions.pop().map_or(manifest.version, |it| it.version),
+                import_source_config: (manifest.import.iter())
+                    .flat_map(|it| it.source_config.clone())
+                    .collect(),
                 import_modes: manifest.import.map(|it| it.modes).unwrap_or_default(),
                 upgrade: manifest.upgrade,
                 resize: manifest.resize,

@@ -97,6 +97,10 @@ pub fn import(team: &Team) -> Result<()> {
     if !backlot_e2e::import::has_source(&team.orders.profile) {
         return Ok(());
     }
+    let profile = &team.orders.profile;
+    team.orders
+        .edit(&json!({"config": profile.capabilities.import_source_config}))?;
+    team.orders.wait_ready(profile.members)?;
     team.journey("import", json!({}))?;
     team.verify_and_delete("imported", RECORDS)
 }
