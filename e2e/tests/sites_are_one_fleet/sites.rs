@@ -163,11 +163,18 @@ pub fn standby_takes_over(fleet: &Fleet) -> Result<()> {
     );
     signal("-CONT")?;
     outcome?;
-    hub.kubectl(HUB).run(&[
-        "rollout",
-        "status",
-        "deployment/backlot-hub",
-        "--timeout=2m",
-    ])?;
+    // The former leader now exits. Requests can fail until it is back as a standby, and the
+    // Deployment can still look complete when it has not exited yet.
+    let name = old["metadata"]["name"].as_str().unwrap_or_default();
+    let container = |pod: &serde_json::Value| pod["status"]["containerStatuses"][0].clone();
+    wait_for(
+        "the former leader's restart",
+        Duration::from_mins(2),
+        || {
+            let now = container(&hub.kubectl(HUB).get("pod", name)?.unwrap_or_default());
+            let has_restarted = now["restartCount"] != container(&old)["restartCount"];
+            Ok((has_restarted && now["ready"] == true).then_some(()))
+        },
+    )?;
     hub.wait_for_site("west", "Connected")
 }
