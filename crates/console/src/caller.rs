@@ -1,9 +1,10 @@
 //! The state of the console, and the user of one request.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use axum::Extension;
 use axum::extract::FromRequestParts;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse, Response};
 use backlot_api::fleet::Address;
 use backlot_core::model::names::is_dns_label;
 use http::request::Parts;
@@ -14,6 +15,7 @@ use crate::auth::Authenticator;
 use crate::backend::{Backend, Purpose, Scope, User};
 use crate::failure::Failure;
 use crate::html::layout::{self, Page};
+use crate::memory::{MemoryBudget, Reservation};
 use crate::prometheus::Prometheus;
 
 /// The configuration of a console.
@@ -26,11 +28,19 @@ pub struct Console {
     pub prometheus: Option<Prometheus>,
 }
 
+/// A request extension through which the router keeps a request's memory reserved for its response.
+pub(crate) struct RequestMemory {
+    pub budget: Arc<MemoryBudget>,
+    /// Set once the user is known.
+    pub reservation: OnceLock<Arc<Reservation>>,
+}
+
 /// The authenticated user of a request.
 pub(crate) struct Caller {
     pub console: Arc<Console>,
     pub user: User,
     pub scope: Box<dyn Scope>,
+    reservation: Arc<Reservation>,
     can_sign_out: bool,
 }
 
@@ -41,12 +51,19 @@ impl FromRequestParts<Arc<Console>> for Caller {
         parts: &mut Parts,
         console: &Arc<Console>,
     ) -> Result<Self, Response> {
-        let (user, can_sign_out) = console.authenticator.identify(&parts.headers).await?;
+        let (mut user, can_sign_out) = console.authenticator.identify(&parts.headers).await?;
+        let memory = Extension::<Arc<RequestMemory>>::from_request_parts(parts, console).await;
+        let memory = memory.map_err(IntoResponse::into_response)?;
+        let reservation = memory.budget.reserve(user.tenant());
+        let reservation = reservation.map_err(Failure::into_response)?;
+        let reservation = Arc::clone(memory.reservation.get_or_init(|| reservation));
         let scope = Arc::clone(&console.backend).scope(&user);
+        user.client = reservation.limit(user.client);
         Ok(Self {
             console: Arc::clone(console),
             scope: scope.map_err(Failure::into_response)?,
             user,
+            reservation,
             can_sign_out,
         })
     }
@@ -66,7 +83,8 @@ impl Caller {
                 "`{name}` is not a valid name: use a-z, 0-9 and -"
             )));
         }
-        self.scope.client(purpose, at).await
+        let client = self.scope.client(purpose, at).await?;
+        Ok(self.reservation.limit(client))
     }
 
     /// Returns the name of a Database as users know it: with its site only if there are several.

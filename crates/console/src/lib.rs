@@ -30,6 +30,7 @@ mod caller;
 mod changes;
 mod failure;
 mod html;
+mod memory;
 mod pages;
 mod problems;
 mod prometheus;

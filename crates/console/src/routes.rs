@@ -1,20 +1,21 @@
 //! The console's routes, static files and security headers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Path, Request};
-use axum::middleware::{Next, from_fn};
+use axum::extract::{DefaultBodyLimit, Path, Request, State};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, ORIGIN};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use crate::caller::Console;
+use crate::caller::{Console, RequestMemory};
 use crate::changes;
 use crate::failure::Failure;
 use crate::html::layout;
+use crate::memory::MemoryBudget;
 use crate::pages::{attention, database, databases, links, rollouts, sign_in, usage};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
@@ -78,6 +79,7 @@ pub fn app(console: Console) -> Router {
     }
     router
         .fallback(async || Failure::not_found())
+        .layer(from_fn_with_state(Arc::default(), limit_memory))
         .layer(from_fn(guard))
         .layer(DefaultBodyLimit::max(64 << 10))
         .with_state(Arc::new(console))
@@ -97,6 +99,23 @@ async fn asset(Path(name): Path<String>) -> Result<Response, Failure> {
         *content,
     )
         .into_response())
+}
+
+async fn limit_memory(
+    State(budget): State<Arc<MemoryBudget>>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Failure> {
+    let memory = Arc::new(RequestMemory {
+        budget,
+        reservation: OnceLock::new(),
+    });
+    request.extensions_mut().insert(Arc::clone(&memory));
+    let response = next.run(request).await;
+    match memory.reservation.get() {
+        Some(reservation) => Arc::clone(reservation).hold_until_sent(response).await,
+        None => Ok(response),
+    }
 }
 
 async fn guard(request: Request, next: Next) -> Response {

@@ -56,7 +56,14 @@ impl Subject {
             + DeserializeOwned,
     {
         let api = Api::<Item<K>>::namespaced(self.client.clone(), &self.at.namespace);
-        let all = api.list(&ListParams::default()).await?;
+        let own = ListParams::default().fields(&format!("spec.databaseName={}", self.at.name));
+        let all = match api.list(&own).await {
+            // Kubernetes 1.30 has no field selectors for custom resources by default (KEP-4358).
+            Err(kube::Error::Api(status)) if status.code == 400 => {
+                api.list(&ListParams::default()).await?
+            }
+            listed => listed?,
+        };
         let mut own: Vec<_> = all.into_iter().filter_map(|it| it.0.ok()).collect();
         own.retain(|it| *database_name(it) == self.at.name);
         own.sort_by_key(|it| Reverse(it.creation_timestamp()));

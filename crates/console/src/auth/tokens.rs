@@ -4,7 +4,7 @@
 //! Invariants: the token is validated on every request, so a session ends when its token expires.
 //! The cookie contains only a random ID.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -41,6 +41,7 @@ pub struct Tokens {
 struct Session {
     id: u128,
     user: String,
+    tenant: String,
     authorization: HeaderValue,
     since: Instant,
 }
@@ -117,18 +118,15 @@ impl Tokens {
         let authorization = HeaderValue::try_from(format!("Bearer {}", token.trim()))
             .map_err(|_| unknown_token())?;
         let user = self.authenticate(authorization.clone()).await?;
-        let user = user.name().to_owned();
         let id = rand::random();
         let mut open = self.open();
-        let user_sessions: Vec<_> = (0..open.len())
-            .filter(|at| open[*at].user == user)
-            .collect();
-        if user_sessions.len() >= MAX_SESSIONS_PER_USER || open.len() >= MAX_SESSIONS {
-            open.remove(user_sessions.first().copied().unwrap_or(0));
+        if let Some(position) = session_to_evict(&open, user.name()) {
+            open.remove(position);
         }
         open.push_back(Session {
             id,
-            user,
+            user: user.name().to_owned(),
+            tenant: user.tenant().to_owned(),
             authorization,
             since: Instant::now(),
         });
@@ -146,6 +144,23 @@ impl Tokens {
         open.retain(|it| it.since.elapsed() < LIFETIME);
         open
     }
+}
+
+/// Returns the position of the session that must end before `user` opens another: the user's
+/// oldest, or the oldest of the tenant that has the most.
+fn session_to_evict(open: &VecDeque<Session>, user: &str) -> Option<usize> {
+    if open.iter().filter(|it| it.user == user).count() >= MAX_SESSIONS_PER_USER {
+        return open.iter().position(|it| it.user == user);
+    }
+    if open.len() < MAX_SESSIONS {
+        return None;
+    }
+    let mut counts = HashMap::<&str, usize>::new();
+    for session in open {
+        *counts.entry(&session.tenant).or_default() += 1;
+    }
+    let most = counts.values().max()?;
+    open.iter().position(|it| counts[&*it.tenant] == *most)
 }
 
 fn unknown_token() -> Failure {

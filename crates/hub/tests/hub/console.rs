@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use backlot_api::{Database, DatabaseOperation};
+use backlot_api::{Database, DatabaseBackup, DatabaseOperation};
 use backlot_console::auth::{Loopback, review};
 use backlot_console::cluster::Cluster;
 use backlot_console::{Authenticator, Backend, Console};
@@ -16,6 +16,7 @@ use http::request::Builder;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use serde_json::json;
+use tokio::task::JoinHandle;
 
 use crate::world::{World, call, from, sleep_seconds};
 
@@ -465,4 +466,83 @@ async fn a_single_cluster_warns_if_it_finds_no_operator_and_limits_each_user() {
         _ = stalled => panic!("the requests did not stall"),
         codes = others => assert_eq!(codes, [429, 200]),
     }
+}
+
+/// The name of the `number`th service account of the namespace `billing`.
+fn service_account(number: usize) -> String {
+    format!("system:serviceaccount:billing:account-{number}")
+}
+
+fn insert_backup(world: &World, database: &str, name: &str, note: &str) {
+    let metadata = json!({"namespace": "shop", "name": name, "annotations": {"note": note}});
+    world.server.insert_unchecked::<DatabaseBackup>(
+        json!({"metadata": metadata, "spec": {"databaseName": database}}),
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_with_many_identities_and_large_objects_does_not_block_other_users() {
+    for site in ["east", "local"] {
+        let world = World::new().await;
+        let app = match site {
+            "east" => app(&world),
+            _ => single_cluster(&world),
+        };
+        // Estimated at 25 MiB when decoded.
+        world
+            .server
+            .edit("billing", "ledger", |it: &mut Database| {
+                let note = "{".repeat(25_000) + &",".repeat(200_000);
+                it.annotations_mut().insert("note".into(), note);
+            })
+            .unwrap();
+        let reads = When::Matching {
+            method: None,
+            path: "/billing/events".into(),
+            times: u64::MAX,
+        };
+        world.connection.inject(reads, Fault::Hang);
+        let get = |user: &str, path: &str| {
+            let request = Request::get(format!("/databases/{site}/{path}"));
+            tokio::spawn(call(app.clone(), as_user(user, request), ""))
+        };
+        let attack: Vec<_> = (0..20)
+            .map(|number| get(&service_account(number), "billing/ledger/events"))
+            .collect();
+        sleep_seconds(1).await;
+        let open = attack.iter().filter(|it| !it.is_finished()).count();
+        assert!((1..=7).contains(&open), "{open} requests hold memory");
+        let other = get("shopper", "shop/orders/backups").await.unwrap();
+        assert_eq!(other.status(), 200, "{}", other.body());
+        let refused = attack.into_iter().find(JoinHandle::is_finished).unwrap();
+        assert!(refused.await.unwrap().body().contains("too little memory"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_with_many_identities_does_not_end_the_sessions_of_other_users() {
+    let app = single_cluster(&World::new().await);
+    let sign_in = async |user: &str| {
+        let form = format!("token={user}");
+        let response = call(app.clone(), post("/sign-in", "same-origin"), &form).await;
+        response.headers()["set-cookie"].clone()
+    };
+    let first = [sign_in("dba").await, sign_in(&service_account(0)).await];
+    for number in 1..1100 {
+        sign_in(&service_account(number)).await;
+    }
+    for (cookie, code) in first.iter().zip([200, 303]) {
+        let request = Request::get("/").header("cookie", cookie);
+        assert_eq!(call(app.clone(), request, "").await.status(), code);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backups_of_other_databases_do_not_exceed_the_limits_of_a_page() {
+    let world = World::new().await;
+    insert_backup(&world, "orders", "orders-1", "");
+    insert_backup(&world, "cart", "cart-1", &"{".repeat(200_000));
+    let request = as_user("dba", Request::get("/databases/east/shop/orders/backups"));
+    let page = call(app(&world), request, "").await.into_body();
+    assert!(page.contains("orders-1"), "{page}");
 }

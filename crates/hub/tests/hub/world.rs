@@ -3,7 +3,7 @@
 //!
 //! A token equals its user's name. `dba` has all permissions, `shopper` may read the namespace
 //! `shop`, `creator` may only create Databases, and `outsider` has all permissions except on the
-//! site `east`.
+//! site `east`. Service accounts have all permissions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,6 +162,7 @@ fn with_reviews(client: Client) -> Client {
             );
             let allowed = match user {
                 Some("dba") => true,
+                Some(name) if name.starts_with("system:serviceaccount:") => true,
                 Some("shopper") => {
                     attributes["namespace"] == "shop"
                         && (attributes["verb"] == "get" || attributes["verb"] == "list")
