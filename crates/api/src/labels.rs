@@ -45,7 +45,8 @@ pub const READ_SERVICE_IP: &str = "backlot.dev/read-service-ip";
 pub const ROUTE_EPOCH: &str = "backlot.dev/route-epoch";
 /// Annotation of an exposed Service: comma-separated keys of the annotations that Backlot set.
 pub const EXPOSED: &str = "backlot.dev/exposed";
-/// Finalizer of Databases with `deletionPolicy: Delete`.
+/// Finalizer of a Database that needs cleanup: deleting its volumes, archiving its last log segments
+/// or ending an import. Only `deletionPolicy` determines whether the volumes are deleted.
 pub const FINALIZER: &str = "backlot.dev/delete-volumes";
 /// On a pod that reads a database image's manifest: identifies that image.
 pub const INSPECTS: &str = "backlot.dev/inspects";
@@ -96,6 +97,9 @@ pub const SITE: &str = "backlot.dev/site";
 pub const ROLLOUT: &str = "backlot.dev/rollout";
 /// Annotation of a Database: the user who last modified it in the console.
 pub const EDITED_BY: &str = "backlot.dev/edited-by";
+/// Annotation of a new Database that must not adopt the data of a deleted one. A site requires it
+/// from the hub. The operator removes it once the Database has its own cluster UID.
+pub const FORBID_ADOPTION: &str = "backlot.dev/forbid-adoption";
 /// Finalizer of a DatabaseLink or LocalDatabaseLink: blocks deletion until the linked databases
 /// have processed the removal.
 pub const UNLINK: &str = "backlot.dev/unlink";

@@ -317,6 +317,8 @@ pub enum Reason {
     VolumeIdentityMismatch,
     /// Retained volumes with this name belong to a Database of a different class.
     RetainedClassMismatch,
+    /// A Database that was created through the hub has the name of retained data.
+    AdoptionForbidden,
     /// The cluster Secret records an initialized database, but none of its volumes exists.
     RetainedVolumesMissing,
 

@@ -92,15 +92,18 @@ spec:
           oldObject == null && field in ['backup', 'durability', 'restoreFrom'] ||
           variables.is.spec[?field] == variables.was.spec[?field])) &&
         ['finalizers', 'labels', 'ownerReferences'].all(field, variables.is.metadata[?field] == variables.was.metadata[?field])
-    # Unless it is restored, a new Database can adopt retained volumes. Any backup policy, even the
-    # default one, could then expire their backups.
-    - message: A hub may not mask data, restore from another namespace, or set spec.backup except in a restored Database.
+    # A Database that adopts retained volumes would apply its retention policy to their backups.
+    - message: A hub may create a Database only with the annotation backlot.dev/forbid-adoption.
       reason: Forbidden
       expression: >-
-        !variables.isDatabase || oldObject != null || (has(variables.is.spec.restoreFrom) ?
-          !variables.is.spec.restoreFrom.databaseName.contains('/') &&
-          !has(variables.is.spec.restoreFrom.maskName) && !has(variables.is.spec.restoreFrom.maskStatements) :
-          !has(variables.is.spec.backup))
+        !variables.isDatabase || oldObject != null ||
+        'backlot.dev/forbid-adoption' in variables.is.metadata.?annotations.orValue({})
+    - message: A hub may not mask data or restore from another namespace.
+      reason: Forbidden
+      expression: >-
+        !variables.isDatabase || oldObject != null || !has(variables.is.spec.restoreFrom) ||
+        !variables.is.spec.restoreFrom.databaseName.contains('/') &&
+        !has(variables.is.spec.restoreFrom.maskName) && !has(variables.is.spec.restoreFrom.maskStatements)
     - message: A hub may request only backups, and restarts and switchovers that lose no data.
       reason: Forbidden
       expression: >-
@@ -113,6 +116,7 @@ spec:
       expression: >-
         [variables.is, variables.was].all(state, state.metadata.?annotations.orValue({}).all(key,
           key in ['backlot.dev/approved', 'backlot.dev/edited-by', 'backlot.dev/rollout'] ||
+          oldObject == null && key == 'backlot.dev/forbid-adoption' ||
           variables.is.metadata.?annotations[?key] == variables.was.metadata.?annotations[?key]))
 ---
 apiVersion: admissionregistration.k8s.io/v1

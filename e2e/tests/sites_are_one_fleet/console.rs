@@ -1,6 +1,6 @@
 //! Browser tests of the console. The scripts are in `e2e/browser`.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use backlot_dev_cluster::packages;
 use backlot_e2e::browser;
 use backlot_e2e::fleet::SYSTEM;
@@ -21,6 +21,11 @@ pub fn journeys_work(fleet: &Fleet) -> Result<()> {
     browser::run("hub.js", &given)?;
     check_applied(hub, "orders -n shop", key, Some(value))?;
     check_applied(&fleet.west, "cart -n shop", key, Some(value))?;
+    let cart = fleet
+        .west
+        .kubectl("shop")
+        .run(&["get", "db/cart", "-o", "yaml"])?;
+    ensure!(!cart.contains("forbid-adoption"), "the annotation remains");
     check_applied(&fleet.west, "ledger -n billing", key, None)
 }
 

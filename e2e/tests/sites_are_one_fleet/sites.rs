@@ -80,32 +80,34 @@ pub fn hub_can_only_edit(fleet: &Fleet) -> Result<()> {
     }
     let annotation = json!({"metadata": {"annotations": {"another.example/prune": "true"}}});
     fails_with(patch(annotation), "only Backlot's own annotations")?;
-    let manifest = fleet.databases[1].manifest(1).to_string();
     let create = ["create", "--dry-run=server", &account, "-f", "-"];
+    let mut manifest = fleet.databases[1].manifest(1);
+    fails_with(
+        kubectl.run_with(&create, &manifest.to_string()),
+        "forbid-adoption",
+    )?;
+    let annotations = json!({"backlot.dev/forbid-adoption": "true"});
+    manifest["metadata"]["annotations"] = annotations.clone();
+    let manifest = manifest.to_string();
     kubectl.run_with(&create, &manifest)?;
     fails_with(
         fleet.west.kubectl("default").run_with(&create, &manifest),
         "hub-may-create",
     )?;
     let create_with = |kind: &str, spec: serde_json::Value| {
-        let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": kind, "metadata": {"name": "new"}, "spec": spec});
+        let object = json!({"apiVersion": "backlot.dev/v1beta1", "kind": kind, "metadata": {"name": "new", "annotations": annotations}, "spec": spec});
         kubectl.run_with(&create, &object.to_string())
     };
     let from = json!({"storeName": "shop", "databaseName": "orders"});
     let class = &fleet.profile.class;
     create_with("Database", json!({"className": class, "restoreFrom": from}))?;
-    for (field, harm) in [
-        ("backup", json!({"storeName": "shop"})),
-        (
-            "restoreFrom",
-            json!({"storeName": "shop", "databaseName": "billing/ledger"}),
-        ),
-        (
-            "restoreFrom",
-            json!({"storeName": "shop", "databaseName": "orders", "maskStatements": "x"}),
-        ),
+    let backup = json!({"storeName": "shop"});
+    create_with("Database", json!({"className": class, "backup": backup}))?;
+    for harm in [
+        json!({"storeName": "shop", "databaseName": "billing/ledger"}),
+        json!({"storeName": "shop", "databaseName": "orders", "maskStatements": "x"}),
     ] {
-        let spec = json!({"className": class, field: harm});
+        let spec = json!({"className": class, "restoreFrom": harm});
         fails_with(create_with("Database", spec), "A hub may not")?;
     }
     create_with(

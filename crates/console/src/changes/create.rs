@@ -88,20 +88,13 @@ pub(crate) async fn handle(
     axum::Form(values): axum::Form<FormValues>,
 ) -> Result<Response, Failure> {
     let client = caller.client(Purpose::Create, &at).await?;
-    let may_administer = caller.client(Purpose::Administer, &at).await.is_ok();
-    let mut stores = class::backup_stores(&client, &at.namespace).await?;
-    if !may_administer {
+    if caller.is_hub() {
         refuse_adoption(&client, &at).await?;
-        // A site lets the hub set no backup policy, so only the inherited one is available.
-        let inherited = stores
-            .into_iter()
-            .find(|it| it.spec.default_policy.is_some());
-        stores = Vec::from_iter(inherited);
     }
     let creation = Creation {
         class: Class::read(&client, values.get("class"), None).await?,
-        stores,
-        may_administer,
+        stores: class::backup_stores(&client, &at.namespace).await?,
+        may_import: caller.client(Purpose::Administer, &at).await.is_ok(),
         at,
     };
     let dialog = Dialog {
@@ -115,8 +108,8 @@ pub(crate) async fn handle(
     Ok(Box::pin(dialog.respond(&method, values, &|it| creation.propose(it))).await)
 }
 
-/// Fails if a new Database at `at` would adopt the volumes of a deleted one. Its retention policy
-/// would then expire the deleted Database's backups.
+/// Fails if volumes of a deleted Database have the name in `at`. The operator would refuse a Database
+/// that the hub creates with that name, and the hub could not delete it.
 async fn refuse_adoption(client: &Client, at: &Address) -> Result<(), Failure> {
     let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &at.namespace);
     let own = ListParams::default().labels(&format!("{}={}", labels::DATABASE, at.name));
@@ -135,7 +128,7 @@ struct Creation {
     at: Address,
     class: Class,
     stores: Vec<Shared<BackupStore>>,
-    may_administer: bool,
+    may_import: bool,
 }
 
 impl Creation {
@@ -158,7 +151,7 @@ impl Creation {
             "Engine settings",
             spec_fields::settings(manifest, [].iter()),
         ));
-        if self.may_administer && manifest.import.is_some() {
+        if self.may_import && manifest.import.is_some() {
             sections.push(Section::advanced(
                 "Import an existing database",
                 import_fields(),
@@ -200,9 +193,7 @@ impl Creation {
         let mut choices: Vec<_> = choices.collect();
         // A default policy applies to every Database that has no policy of its own.
         if stores.clone().all(|it| it.spec.default_policy.is_none()) {
-            let why = if !self.may_administer {
-                "The hub can use only a BackupStore with a default policy. Schedule backups at the site"
-            } else if choices.is_empty() {
+            let why = if choices.is_empty() {
                 "No BackupStore is available to this namespace and engine"
             } else {
                 "For disposable data"

@@ -134,6 +134,9 @@ impl Dialog<'_> {
 
     async fn review(&self, values: &FormValues, propose: Propose<'_>) -> Result<Review, Failure> {
         let mut proposal = propose(values)?;
+        if self.caller.is_hub() {
+            proposal.write.forbid_adoption();
+        }
         let write = &proposal.write;
         let (object, denial) = match write
             .send(self.client, self.caller.user.name(), Mode::DryRun)

@@ -103,6 +103,15 @@ impl Write {
         }
     }
 
+    /// Keeps a new Database from adopting retained volumes, as a site requires from the hub.
+    pub fn forbid_adoption(&mut self) {
+        if let Self::Create(object) = self
+            && object["kind"] == "Database"
+        {
+            object["metadata"]["annotations"][labels::FORBID_ADOPTION] = json!("true");
+        }
+    }
+
     /// Returns the manifest to keep in Git: no status, and no metadata that Kubernetes maintains.
     pub fn yaml(&self) -> String {
         let object = self.expected().unwrap_or_else(|| self.target().clone());
@@ -116,7 +125,8 @@ impl Write {
         metadata.retain(|key, _| ["annotations", "labels", "name", "namespace"].contains(&&**key));
         if let Some(Value::Object(all)) = metadata.get_mut("annotations") {
             all.retain(|key, _| {
-                !key.starts_with("kubectl.kubernetes.io/") && key != labels::EDITED_BY
+                !key.starts_with("kubectl.kubernetes.io/")
+                    && ![labels::EDITED_BY, labels::FORBID_ADOPTION].contains(&&**key)
             });
         }
         metadata.retain(|_, it| *it != json!({}));

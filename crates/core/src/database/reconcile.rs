@@ -48,6 +48,7 @@ pub fn plan(snapshot: &Snapshot, validation: &Validation) -> Plan {
         plan.writes
             .extend(inheritance::patches(snapshot, desired, &plan.groups));
         plan.writes.extend(ownership::patches(snapshot, desired));
+        plan.writes.extend(adoption::allow_later_adoption(snapshot));
     }
     if let Some(held) = &validation.held {
         // Status shows one pending plan at a time, so this also replaces an upgrade's last step.

@@ -42,8 +42,9 @@ pub(crate) struct Identity {
 /// Database of the same name and class left behind.
 ///
 /// # Errors
-/// Fails if the Secret or a claim belongs to another cluster or class, if the bootstrap record is
-/// unreadable, or if the retained data comes from an interrupted restore.
+/// Fails if the Secret or a claim belongs to another cluster or class, if the Database forbids
+/// adoption, if the bootstrap record is unreadable, or if the retained data comes from an
+/// interrupted restore.
 pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
     let database = &snapshot.database;
     let name = database.name_any();
@@ -123,6 +124,17 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
     let Some(secret) = &snapshot.objects.secret else {
         return Ok(snapshot.database.uid().unwrap_or_default());
     };
+    let is_own = belongs_to(secret, &snapshot.database.uid().unwrap_or_default());
+    if !is_own && forbids_adoption(snapshot) {
+        return Err(refuse(
+            Reason::AdoptionForbidden,
+            format!(
+                "volumes and Secret {secret_name} of an earlier Database {name} still exist. \
+                 Choose another name, or remove the annotation {} to adopt them",
+                labels::FORBID_ADOPTION
+            ),
+        ));
+    }
     let class = label(secret, labels::CLASS).unwrap_or("unknown");
     let desired = &snapshot.database.spec.class_name;
     if class != desired {
@@ -145,6 +157,20 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
                 labels::CLUSTER_UID
             ),
         )
+    })
+}
+
+fn forbids_adoption(snapshot: &Snapshot) -> bool {
+    annotation(&snapshot.database, labels::FORBID_ADOPTION).is_some()
+}
+
+/// Removes the annotation that forbids adoption once the Database's cluster UID is stored. A
+/// Database that is later restored from a backup of its namespace must adopt its own volumes.
+pub(crate) fn allow_later_adoption(snapshot: &Snapshot) -> Option<Write> {
+    let status = snapshot.database.status.as_ref()?;
+    (status.cluster_uid.is_some() && forbids_adoption(snapshot)).then(|| Write::Patch {
+        target: Target::of(Kind::Database, &snapshot.database),
+        patch: json!({"metadata": {"annotations": {labels::FORBID_ADOPTION: null}}}),
     })
 }
 

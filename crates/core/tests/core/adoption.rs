@@ -34,6 +34,11 @@ fn annotate(world: &mut World, value: Option<&str>) {
     annotations.extend(value.map(|value| (labels::BOOTSTRAPPED.to_owned(), value.to_owned())));
 }
 
+fn forbid_adoption(world: &mut World) {
+    let annotations = world.database.annotations_mut();
+    annotations.insert(labels::FORBID_ADOPTION.to_owned(), "true".to_owned());
+}
+
 /// The refusal messages for retained objects that cannot be adopted.
 pub fn refusals() -> Vec<String> {
     let mut messages = vec![];
@@ -43,6 +48,7 @@ pub fn refusals() -> Vec<String> {
         messages.extend(world.refusals());
     };
     collect_refusals(&|world| annotate(world, Some("?")));
+    collect_refusals(&forbid_adoption);
     collect_refusals(&|world| world.objects.claims.clear());
     collect_refusals(&|world| world.objects.secret = None);
     collect_refusals(&|world| world.edit(json!({"className": "other"})));
@@ -188,6 +194,35 @@ fn volumes_without_their_secret_are_not_touched() {
              data, run kubectl backlot adopt orders; otherwise delete the claim"
         ]
     );
+}
+
+#[test]
+fn database_that_forbids_adoption_leaves_retained_data_untouched_until_that_is_lifted() {
+    let mut world = recreated(Shape::Quorum);
+    forbid_adoption(&mut world);
+    world.written.clear();
+    world.settle();
+    assert!(world.refusals()[0].starts_with("AdoptionForbidden: "));
+    assert_eq!(world.database.status.as_ref().unwrap().cluster_uid, None);
+    assert_eq!(world.written, [""; 0]);
+    world.database.annotations_mut().clear();
+    world.settle();
+    assert_eq!(world.records(), "0:joined 1:joined 2:joined");
+    assert_eq!(world.engine.bootstraps.len(), 1);
+}
+
+#[test]
+fn new_database_loses_the_annotation_that_forbids_adoption() {
+    let mut world = World::new(Shape::Quorum, json!({"members": 3}));
+    forbid_adoption(&mut world);
+    world.settle();
+    assert!(world.condition("Ready").starts_with("True"));
+    assert!(world.database.annotations().is_empty());
+    // The Secret is the Database's own, even if the status is lost before the annotation is removed.
+    forbid_adoption(&mut world);
+    world.database.status = None;
+    world.settle();
+    assert!(world.condition("Ready").starts_with("True"));
 }
 
 #[test]
