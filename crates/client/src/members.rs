@@ -13,7 +13,7 @@ use futures::{StreamExt as _, stream};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{AttachParams, ListParams, LogParams};
 use kube::{Api, Client, ResourceExt as _};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::timeout;
 
 /// Name of the container in which the agent and the engine run.
@@ -71,10 +71,26 @@ pub async fn read_log(client: &Client, pod: &Pod, options: &LogParams) -> kube::
 /// Queries the agent of each member, omitting members that do not respond. The result is empty if
 /// the user lacks the `pods/exec` permission.
 pub async fn inspect(client: &Client, pods: &[Pod], query: Query) -> Inspections {
+    inspect_within(client, pods, query, &|_| true).await
+}
+
+/// Decides whether the next part of a report may be kept in memory.
+pub type Admit<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
+
+/// Like [`inspect`], but also omits a member if `admit` rejects a part of its report.
+pub async fn inspect_within(
+    client: &Client,
+    pods: &[Pod],
+    query: Query,
+    admit: Admit<'_>,
+) -> Inspections {
     let requests: Vec<_> = pods
         .iter()
         .map(|pod| async move {
-            let report = timeout(INSPECT_TIMEOUT, Box::pin(inspect_pod(client, pod, query)));
+            let report = timeout(
+                INSPECT_TIMEOUT,
+                Box::pin(inspect_pod(client, pod, query, admit)),
+            );
             Some((pod.name_any(), report.await.ok()??))
         })
         .collect();
@@ -82,7 +98,12 @@ pub async fn inspect(client: &Client, pods: &[Pod], query: Query) -> Inspections
     reports.filter_map(std::future::ready).collect().await
 }
 
-async fn inspect_pod(client: &Client, pod: &Pod, query: Query) -> Option<Inspection> {
+async fn inspect_pod(
+    client: &Client,
+    pod: &Pod,
+    query: Query,
+    admit: Admit<'_>,
+) -> Option<Inspection> {
     let subcommand = match query {
         Query::Status => "status",
         Query::Metrics => "metrics",
@@ -92,10 +113,19 @@ async fn inspect_pod(client: &Client, pod: &Pod, query: Query) -> Option<Inspect
     let name = pod.name_any();
     let process = api.exec(&name, [AGENT_BINARY, subcommand], &options);
     let mut process = process.await.ok()?;
-    let mut report = vec![];
-    let mut output = process.stdout()?.take(MAX_REPORT_BYTES);
-    output.read_to_end(&mut report).await.ok()?;
-    serde_json::from_slice(&report).ok()
+    serde_json::from_slice(&read_report(process.stdout()?, admit).await?).ok()
+}
+
+async fn read_report(output: impl AsyncRead + Unpin, admit: Admit<'_>) -> Option<Vec<u8>> {
+    let mut output = output.take(MAX_REPORT_BYTES);
+    let (mut report, mut chunk) = (vec![], [0; 4096]);
+    loop {
+        match output.read(&mut chunk).await.ok()? {
+            0 => return Some(report),
+            length if admit(&chunk[..length]) => report.extend_from_slice(&chunk[..length]),
+            _ => return None,
+        }
+    }
 }
 
 /// One member, with everything that is known about it.
@@ -190,5 +220,26 @@ impl Member<'_> {
         it.used_bytes
             .saturating_mul(100)
             .checked_div(it.volume_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn a_report_is_read_only_while_its_parts_are_admitted() {
+        let bytes = AtomicUsize::new(0);
+        let admit = |it: &[u8]| bytes.fetch_add(it.len(), Ordering::Relaxed) < 20_000;
+        let report = [b'x'; 10_000];
+        assert_eq!(
+            super::read_report(&report[..], &admit).await.unwrap(),
+            report
+        );
+        assert_eq!(
+            super::read_report(tokio::io::repeat(b'x'), &admit).await,
+            None
+        );
+        assert!(bytes.into_inner() < 30_000);
     }
 }

@@ -24,15 +24,14 @@ impl User {
     pub fn name(&self) -> &str {
         self.info.username.as_deref().unwrap_or_default()
     }
+}
 
-    /// Returns the name under which the user's sessions and memory are counted. All service
-    /// accounts of a namespace share one, because a tenant can create any number of them.
-    pub(crate) fn tenant(&self) -> &str {
-        let name = self.name();
-        match name.rsplit_once(':') {
-            Some((namespace, _)) if name.starts_with("system:serviceaccount:") => namespace,
-            _ => name,
-        }
+/// Returns the name under which the requests, sessions and memory of `user` are counted. All service
+/// accounts of a namespace share one, because a tenant can create any number of them.
+pub(crate) fn tenant(user: &str) -> &str {
+    match user.rsplit_once(':') {
+        Some((namespace, _)) if user.starts_with("system:serviceaccount:") => namespace,
+        _ => user,
     }
 }
 

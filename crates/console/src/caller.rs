@@ -6,13 +6,15 @@ use axum::Extension;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
 use backlot_api::fleet::Address;
+use backlot_client::members::{self, Inspections, Query};
 use backlot_core::model::names::is_dns_label;
 use http::request::Parts;
+use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use maud::{Markup, html};
 
 use crate::auth::Authenticator;
-use crate::backend::{Backend, Purpose, Scope, User};
+use crate::backend::{Backend, Purpose, Scope, User, tenant};
 use crate::failure::Failure;
 use crate::html::layout::{self, Page};
 use crate::memory::{MemoryBudget, Reservation};
@@ -54,7 +56,7 @@ impl FromRequestParts<Arc<Console>> for Caller {
         let (mut user, can_sign_out) = console.authenticator.identify(&parts.headers).await?;
         let memory = Extension::<Arc<RequestMemory>>::from_request_parts(parts, console).await;
         let memory = memory.map_err(IntoResponse::into_response)?;
-        let reservation = memory.budget.reserve(user.tenant());
+        let reservation = memory.budget.reserve(tenant(user.name()));
         let reservation = reservation.map_err(Failure::into_response)?;
         let reservation = Arc::clone(memory.reservation.get_or_init(|| reservation));
         let scope = Arc::clone(&console.backend).scope(&user);
@@ -85,6 +87,12 @@ impl Caller {
         }
         let client = self.scope.client(purpose, at).await?;
         Ok(self.reservation.limit(client))
+    }
+
+    /// Queries the agents of `pods`, and omits those whose report exceeds the memory budget.
+    pub async fn inspect(&self, client: &Client, pods: &[Pod], query: Query) -> Inspections {
+        let admit = |chunk: &[u8]| self.reservation.add_decoded(chunk).is_ok();
+        members::inspect_within(client, pods, query, &admit).await
     }
 
     /// Returns the name of a Database as users know it: with its site only if there are several.

@@ -1,7 +1,12 @@
 //! The error type of console requests.
 
+use std::error::Error;
+use std::iter::successors;
+
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+
+use crate::memory::Exhausted;
 
 /// An HTTP status code and a message for the user.
 #[derive(Clone, Debug)]
@@ -30,6 +35,9 @@ impl Failure {
 
 impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
+        if successors(error.source(), |it| (*it).source()).any(<dyn Error>::is::<Exhausted>) {
+            return Exhausted.into();
+        }
         let (code, message) = backlot_kubeio::errors::relay(error);
         Self { code, message }
     }

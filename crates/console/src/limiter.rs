@@ -1,10 +1,11 @@
-//! Limits concurrent requests and watches, so that one user cannot starve the others.
+//! Limits concurrent requests and watches, so that one tenant cannot starve the others.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use http::StatusCode;
 
+use crate::backend::tenant;
 use crate::failure::Failure;
 
 /// Maximum concurrent requests of all users. Lower than a port's connection limit, which leaves
@@ -33,16 +34,19 @@ impl RequestLimiter {
     ///
     /// # Errors
     ///
-    /// Returns 429 if the per-user or total limit is reached.
+    /// Returns 429 if the user has reached the limit, or if the user's tenant would hold more permits
+    /// than remain free.
     pub fn take(&self, user: &str) -> Result<RequestPermit, Failure> {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
         by_user.retain(|_, it| it.strong_count() > 0);
         let total: usize = by_user.values().map(Weak::strong_count).sum();
+        let own = by_user.iter().filter(|it| tenant(it.0) == tenant(user));
+        let own: usize = own.map(|it| it.1.strong_count()).sum();
         let permit = by_user
             .get(user)
             .and_then(Weak::upgrade)
             .unwrap_or_default();
-        if total >= MAX_TOTAL || Arc::strong_count(&permit) > self.max_per_user {
+        if own + 1 + total >= MAX_TOTAL || Arc::strong_count(&permit) > self.max_per_user {
             let message = format!(
                 "too many requests and watches are open; the limit per user is {}",
                 self.max_per_user

@@ -5,6 +5,7 @@
 //! dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking 6(2), 1998).
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,13 +22,36 @@ use crate::failure::Failure;
 const CAPACITY: usize = 384 << 20;
 /// Bytes that every request reserves for its connections and their buffers.
 const BYTES_PER_REQUEST: usize = 1 << 20;
-/// A response exists as bytes, as text and as decoded strings.
-const COPIES: usize = 3;
+/// A text exists as a decoded string, as a table cell and in each enclosing part of the page.
+const COPIES: usize = 8;
+/// Size of the copies of a character that HTML escapes, such as `&quot;`.
+const BYTES_PER_ESCAPED: usize = 32;
+/// Size of the buffers of a WebSocket connection.
+const BYTES_PER_UPGRADE: usize = 256 << 10;
 /// Estimated size of a decoded JSON object or array, and of each of its further values.
 const BYTES_PER_OBJECT: usize = 512;
 const BYTES_PER_VALUE: usize = 64;
-const EXHAUSTED: &str = "the console has too little memory left for this request. Retry, and close \
-                         other console pages if the error persists";
+
+/// A tenant has used its share of the memory.
+#[derive(Debug)]
+pub struct Exhausted;
+
+impl fmt::Display for Exhausted {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(
+            "the console has too little memory left for this request. Retry, and close other \
+             console pages if the error persists",
+        )
+    }
+}
+
+impl std::error::Error for Exhausted {}
+
+impl From<Exhausted> for Failure {
+    fn from(error: Exhausted) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
+    }
+}
 
 /// The reserved bytes of each tenant that has an open request.
 #[derive(Default)]
@@ -70,17 +94,28 @@ impl Reservation {
             let (client, reservation) = (client.clone(), Arc::clone(&reservation));
             async move {
                 let (head, body) = client.send(request).await?.into_parts();
+                if head.status == StatusCode::SWITCHING_PROTOCOLS {
+                    let grown = reservation.grow(BYTES_PER_UPGRADE);
+                    grown.map_err(|it| kube::Error::Service(it.into()))?;
+                }
                 let chunks = Body::new(body).into_data_stream().map(move |chunk| {
                     let chunk = chunk?;
-                    let grown = reservation.grow(decoded_size(&chunk));
-                    grown
-                        .map(|()| chunk)
-                        .map_err(|it| BoxError::from(it.message))
+                    reservation.add_decoded(&chunk)?;
+                    Ok::<_, BoxError>(chunk)
                 });
                 Ok::<_, kube::Error>(Response::from_parts(head, Body::from_stream(chunks)))
             }
         });
         Client::new(service, "default")
+    }
+
+    /// Reserves memory for decoding and rendering `chunk`, a part of a JSON document or of a log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the tenant has used its share.
+    pub fn add_decoded(&self, chunk: &[u8]) -> Result<(), Exhausted> {
+        self.grow(decoded_size(chunk))
     }
 
     /// Reserves only the size of `response`, until it has been sent. A browser can delay that.
@@ -105,12 +140,12 @@ impl Reservation {
         Ok(Response::from_parts(head, page.into()))
     }
 
-    fn grow(&self, bytes: usize) -> Result<(), Failure> {
+    fn grow(&self, bytes: usize) -> Result<(), Exhausted> {
         let mut by_tenant = self.budget.by_tenant();
         let free = CAPACITY.saturating_sub(by_tenant.values().sum::<usize>() + bytes);
         let own = by_tenant.get(&self.tenant).unwrap_or(&0) + bytes;
         if own > free {
-            return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, EXHAUSTED));
+            return Err(Exhausted);
         }
         by_tenant.insert(self.tenant.clone(), own);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -145,11 +180,12 @@ impl AsRef<[u8]> for Page {
     }
 }
 
-/// Estimates the bytes that a part of a JSON document occupies while it is decoded.
+/// Estimates the bytes that a part of a JSON document occupies while it is decoded and rendered.
 fn decoded_size(chunk: &[u8]) -> usize {
     let size = |byte: &u8| match byte {
         b'{' | b'[' => BYTES_PER_OBJECT,
         b',' => BYTES_PER_VALUE,
+        b'"' | b'&' | b'<' | b'>' => BYTES_PER_ESCAPED,
         _ => COPIES,
     };
     chunk.iter().map(size).sum()

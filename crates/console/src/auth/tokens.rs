@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::cookie;
-use crate::backend::User;
+use crate::backend::{User, tenant};
 use crate::failure::Failure;
 
 const COOKIE_NAME: &str = "__Host-backlot";
@@ -126,7 +126,7 @@ impl Tokens {
         open.push_back(Session {
             id,
             user: user.name().to_owned(),
-            tenant: user.tenant().to_owned(),
+            tenant: tenant(user.name()).to_owned(),
             authorization,
             since: Instant::now(),
         });

@@ -6,17 +6,15 @@ use axum::extract::{Path, Query};
 use axum::response::Response;
 use backlot_api::database_class::Preset;
 use backlot_api::fleet::Address;
-use backlot_api::{BackupStore, Shared, labels};
+use backlot_api::{BackupStore, Shared};
 use backlot_client::class::{self, Class};
 use backlot_client::manifests;
-use http::{Method, StatusCode};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::ListParams;
-use kube::{Api, Client, ResourceExt};
+use http::Method;
+use kube::ResourceExt;
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::dialog::{Dialog, Form};
+use super::dialog::{Dialog, Form, refuse_adoption};
 use super::proposal::{Proposal, Write};
 use super::spec_fields;
 use crate::backend::Purpose;
@@ -89,7 +87,7 @@ pub(crate) async fn handle(
 ) -> Result<Response, Failure> {
     let client = caller.client(Purpose::Create, &at).await?;
     if caller.is_hub() {
-        refuse_adoption(&client, &at).await?;
+        refuse_adoption(&client, &at.namespace, &at.name).await?;
     }
     let creation = Creation {
         class: Class::read(&client, values.get("class"), None).await?,
@@ -106,22 +104,6 @@ pub(crate) async fn handle(
         form: creation.form()?,
     };
     Ok(Box::pin(dialog.respond(&method, values, &|it| creation.propose(it))).await)
-}
-
-/// Fails if volumes of a deleted Database have the name in `at`. The operator would refuse a Database
-/// that the hub creates with that name, and the hub could not delete it.
-async fn refuse_adoption(client: &Client, at: &Address) -> Result<(), Failure> {
-    let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), &at.namespace);
-    let own = ListParams::default().labels(&format!("{}={}", labels::DATABASE, at.name));
-    if api.list_metadata(&own).await?.items.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "Volumes of a Database named {} exist at this site. Choose another name. To adopt retained \
-         volumes, use kubectl at the site.",
-        at.name
-    );
-    Err(Failure::new(StatusCode::CONFLICT, message))
 }
 
 struct Creation {

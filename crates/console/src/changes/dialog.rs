@@ -5,17 +5,19 @@
 //! the user has typed the Database's name.
 
 use axum::response::{IntoResponse as _, Redirect, Response};
-use backlot_api::Database;
 use backlot_api::fleet::Address;
+use backlot_api::{Database, labels};
 use backlot_client::members::{self, Inspections, Query};
 use backlot_client::preview::{self, Report, STEP};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
-use kube::Client;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::api::ListParams;
+use kube::{Api, Client};
 use maud::{Markup, html};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::proposal::{Mode, Proposal};
+use super::proposal::{Mode, Proposal, Write};
 use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::failure::Failure;
@@ -134,8 +136,14 @@ impl Dialog<'_> {
 
     async fn review(&self, values: &FormValues, propose: Propose<'_>) -> Result<Review, Failure> {
         let mut proposal = propose(values)?;
-        if self.caller.is_hub() {
-            proposal.write.forbid_adoption();
+        if self.caller.is_hub()
+            && let Write::Create(object) = &mut proposal.write
+            && object["kind"] == "Database"
+        {
+            // A site requires this annotation from the hub.
+            object["metadata"]["annotations"][labels::FORBID_ADOPTION] = json!("true");
+            let name = object["metadata"]["name"].as_str().unwrap_or_default();
+            refuse_adoption(self.client, &self.at.namespace, name).await?;
         }
         let write = &proposal.write;
         let (object, denial) = match write
@@ -176,7 +184,7 @@ impl Dialog<'_> {
             pods = members::list_pods(&client, &database)
                 .await
                 .unwrap_or_default();
-            inspections = members::inspect(&client, &pods, Query::Status).await;
+            inspections = self.caller.inspect(&client, &pods, Query::Status).await;
         }
         Ok(preview::plan(self.client, database, pods, inspections).await?)
     }
@@ -233,4 +241,19 @@ impl Dialog<'_> {
         };
         (code, self.caller.page(&self.title, &content)).into_response()
     }
+}
+
+/// Fails if volumes of a deleted Database have this name. The operator would refuse a Database
+/// that the hub creates with that name, and the hub could not delete it.
+pub async fn refuse_adoption(client: &Client, namespace: &str, name: &str) -> Result<(), Failure> {
+    let api = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
+    let own = ListParams::default().labels(&format!("{}={name}", labels::DATABASE));
+    if api.list_metadata(&own).await?.items.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "Volumes of a Database named {name} exist at this site. Choose another name. To adopt retained \
+         volumes, use kubectl at the site."
+    );
+    Err(Failure::new(StatusCode::CONFLICT, message))
 }

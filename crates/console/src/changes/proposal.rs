@@ -103,15 +103,6 @@ impl Write {
         }
     }
 
-    /// Keeps a new Database from adopting retained volumes, as a site requires from the hub.
-    pub fn forbid_adoption(&mut self) {
-        if let Self::Create(object) = self
-            && object["kind"] == "Database"
-        {
-            object["metadata"]["annotations"][labels::FORBID_ADOPTION] = json!("true");
-        }
-    }
-
     /// Returns the manifest to keep in Git: no status, and no metadata that Kubernetes maintains.
     pub fn yaml(&self) -> String {
         let object = self.expected().unwrap_or_else(|| self.target().clone());

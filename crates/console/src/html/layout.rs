@@ -11,6 +11,10 @@ use crate::failure::Failure;
 
 pub type Page = Html<String>;
 
+const MAX_FAILURE_CHARS: usize = 2000;
+/// Longer texts are not states that the style sheet knows.
+const MAX_STATE_BYTES: usize = 32;
+
 /// Title and path of each main page, and whether only a hub has it.
 const NAVIGATION: [(&str, &str, bool); 6] = [
     ("Attention", "/", false),
@@ -63,8 +67,9 @@ pub fn navigation(title: &str, is_hub: bool) -> Markup {
 }
 
 pub fn failure(failure: &Failure) -> Page {
-    let content =
-        html! { (alerts([&failure.message])) p { a href="/" { "Go to the start page" } } };
+    // The message can quote the request, and this page is not part of the memory budget.
+    let message = format!("{:.MAX_FAILURE_CHARS$}", failure.message);
+    let content = html! { (alerts([message])) p { a href="/" { "Go to the start page" } } };
     let title = failure.code.canonical_reason().unwrap_or("Failed");
     page(title, &html! {}, &content)
 }
@@ -143,7 +148,8 @@ pub fn named_table<Cell: Render>(
 /// Renders a status badge, which the style sheet colors by its text.
 pub fn badge(word: impl Render) -> Markup {
     let word = word.render();
-    html! { b.badge data-state=(word.0) { (word) } }
+    let state = (word.0.len() <= MAX_STATE_BYTES).then_some(&word.0);
+    html! { b.badge data-state=[state] { (word) } }
 }
 
 /// Formats a past time as "5m ago", or as "never".

@@ -214,6 +214,23 @@ async fn one_user_cannot_exhaust_the_watch_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tenant_with_many_identities_cannot_exhaust_the_watch_limit() {
+    let world = World::new().await;
+    let users: Vec<_> = (0..800)
+        .map(|number| format!("system:serviceaccount:billing:account-{number}"))
+        .collect();
+    let watch = "fleetdatabases?watch=1&timeoutSeconds=5";
+    let watches = users.iter().map(|user| get(&world, user, watch));
+    let another = async {
+        sleep_seconds(1).await;
+        get(&world, "dba", "fleetdatabases").await
+    };
+    let (watches, listed) = tokio::join!(futures::future::join_all(watches), another);
+    assert_eq!(listed.status(), 200);
+    assert_eq!(watches.iter().filter(|it| it.status() == 200).count(), 384);
+}
+
+#[tokio::test(start_paused = true)]
 async fn large_databases_of_one_tenant_do_not_disconnect_the_site() {
     let world = World::new().await;
     let labels: Value = (0..64)

@@ -13,7 +13,7 @@ use backlot_kubeio::deadline::with_deadlines;
 use backlot_testkit::fault::{Fault, When};
 use http::Request;
 use http::request::Builder;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim};
 use kube::ResourceExt as _;
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -416,6 +416,20 @@ async fn the_hub_does_not_create_a_database_that_would_adopt_retained_volumes() 
     let request = post("/databases/east/shop/cart/create", "same-origin");
     let response = call(app(&world), as_user("dba", request), "class=fake&apply=1").await;
     assert!(response.body().contains("Choose another name"));
+    let store = json!({"className": "fake", "backup": {"storeName": "shop"}});
+    let edit = |it: &mut Database| it.spec = from(store);
+    world.server.edit("shop", "orders", edit).unwrap();
+    let time = "2026-01-01T00:00:00Z";
+    let backup = json!({"backup": {"lastBackupTime": time, "earliestRestoreTime": time}});
+    let edit = |it: &mut Database| it.status = from(backup);
+    world.server.edit_status("shop", "orders", edit).unwrap();
+    let request = post("/databases/east/shop/orders/clone", "same-origin");
+    let form = revision(&world) + "&name=cart&apply=1";
+    let response = call(app(&world), as_user("dba", request), &form).await;
+    assert!(
+        response.body().contains("Choose another name"),
+        "{response:?}"
+    );
     assert!(world.connection.writes().is_empty());
 }
 
@@ -515,7 +529,9 @@ async fn a_tenant_with_many_identities_and_large_objects_does_not_block_other_us
         let other = get("shopper", "shop/orders/backups").await.unwrap();
         assert_eq!(other.status(), 200, "{}", other.body());
         let refused = attack.into_iter().find(JoinHandle::is_finished).unwrap();
-        assert!(refused.await.unwrap().body().contains("too little memory"));
+        let refused = refused.await.unwrap();
+        assert_eq!(refused.status(), 429);
+        assert!(refused.body().contains("too little memory"));
     }
 }
 
@@ -545,4 +561,34 @@ async fn the_backups_of_other_databases_do_not_exceed_the_limits_of_a_page() {
     let request = as_user("dba", Request::get("/databases/east/shop/orders/backups"));
     let page = call(app(&world), request, "").await.into_body();
     assert!(page.contains("orders-1"), "{page}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn text_that_grows_when_it_is_escaped_does_not_produce_a_huge_page() {
+    let world = World::new().await;
+    let events = async || {
+        let request = as_user("dba", Request::get("/databases/east/shop/orders/events"));
+        call(app(&world), request, "").await.into_body()
+    };
+    let insert = |number: u32| {
+        let object = json!({"kind": "Database", "name": "orders"});
+        let metadata = json!({"namespace": "shop", "name": format!("event-{number}")});
+        world.server.insert_unchecked::<Event>(
+            json!({"metadata": metadata, "involvedObject": object, "type": "\"".repeat(1_000_000)}),
+        );
+    };
+    insert(0);
+    assert_eq!(events().await.len() / 1_000_000, "&quot;".len());
+    (1..8).for_each(insert);
+    let page = events().await;
+    assert!(page.len() < 10_000 && page.contains("too little memory"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_page_does_not_repeat_a_long_request() {
+    let path = format!("/databases/local/a/{}", "&".repeat(60_000));
+    let app = single_cluster(&World::new().await);
+    let response = call(app, as_user("dba", Request::get(path)), "").await;
+    assert_eq!(response.status(), 400);
+    assert!(response.body().len() < 16 << 10);
 }
