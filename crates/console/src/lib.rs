@@ -30,12 +30,12 @@ mod caller;
 mod changes;
 mod failure;
 mod html;
+mod loaded_database;
 mod memory;
 mod pages;
 mod problems;
 mod prometheus;
 mod routes;
-mod subject;
 
 pub use auth::Authenticator;
 pub use backend::Backend;

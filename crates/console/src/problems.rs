@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 /// The kinds of problems, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum ProblemKind {
     Unavailable,
     Unreachable,
     Unknown,
@@ -26,7 +26,7 @@ pub enum Kind {
     Outdated,
 }
 
-impl Kind {
+impl ProblemKind {
     pub fn title(self) -> &'static str {
         match self {
             Self::Unavailable => "Clients cannot write",
@@ -79,7 +79,7 @@ impl Kind {
 
 /// One problem of one Database.
 pub struct Problem {
-    pub kind: Kind,
+    pub kind: ProblemKind,
     /// The most specific reason that has a remedy, or else that of the condition. May be empty.
     pub reason: String,
     pub message: String,
@@ -97,7 +97,7 @@ impl Problem {
     pub fn remedy(&self) -> Markup {
         // For these kinds, the guide describes other tools than the console.
         let listed = remedy(&self.reason)
-            .filter(|_| ![Kind::Unreachable, Kind::Outdated].contains(&self.kind));
+            .filter(|_| ![ProblemKind::Unreachable, ProblemKind::Outdated].contains(&self.kind));
         listed.unwrap_or_else(|| html! { (self.kind.default_remedy()) })
     }
 }
@@ -112,7 +112,7 @@ pub fn of(database: &FleetDatabase) -> Vec<Problem> {
     };
     let from = |kind, condition| Some(problem(kind, database.condition(condition)));
     let of_health = match state.health {
-        Health::Unreachable => return vec![problem(Kind::Unreachable, None)],
+        Health::Unreachable => return vec![problem(ProblemKind::Unreachable, None)],
         Health::Unknown => {
             // The conditions are outdated, unless they report the cause.
             let cause = state
@@ -122,13 +122,13 @@ pub fn of(database: &FleetDatabase) -> Vec<Problem> {
             let message = state.summary.clone();
             return vec![Problem {
                 message,
-                ..problem(Kind::Unknown, cause)
+                ..problem(ProblemKind::Unknown, cause)
             }];
         }
-        Health::Unavailable => from(Kind::Unavailable, "Available"),
-        Health::Degraded => from(Kind::Degraded, "Degraded"),
-        Health::Refused => from(Kind::Refused, "Ready"),
-        Health::Waiting => from(Kind::Waiting, "Progressing"),
+        Health::Unavailable => from(ProblemKind::Unavailable, "Available"),
+        Health::Degraded => from(ProblemKind::Degraded, "Degraded"),
+        Health::Refused => from(ProblemKind::Refused, "Ready"),
+        Health::Waiting => from(ProblemKind::Waiting, "Progressing"),
         Health::Progressing | Health::Paused | Health::Stopped | Health::Ready => None,
     };
     let failed = |kind, name| {
@@ -140,12 +140,12 @@ pub fn of(database: &FleetDatabase) -> Vec<Problem> {
     let is_ready = state.health == Health::Ready;
     let no_backups = (is_ready && database.condition("Protected").is_none()).then(|| Problem {
         message: "The data cannot be restored if it is deleted or corrupted.".to_owned(),
-        ..problem(Kind::NoBackups, None)
+        ..problem(ProblemKind::NoBackups, None)
     });
-    let outdated = failed(Kind::Outdated, "UpToDate").filter(|_| is_ready);
+    let outdated = failed(ProblemKind::Outdated, "UpToDate").filter(|_| is_ready);
     let all = [
         of_health,
-        failed(Kind::Unprotected, "Protected"),
+        failed(ProblemKind::Unprotected, "Protected"),
         no_backups,
         outdated,
     ];

@@ -10,7 +10,7 @@ use super::dialog::Form;
 use super::proposal::{Proposal, Write};
 use crate::backend::Purpose;
 use crate::failure::Failure;
-use crate::html::fields::{Choice, Field, FormValues, Kind, Section};
+use crate::html::fields::{Choice, Field, FieldKind, FormValues, Section};
 
 pub const ADD: Change = Change {
     path: "add-account",
@@ -44,17 +44,22 @@ fn form(context: &Context, _: &FormValues) -> Result<Form, Failure> {
         Field::new(
             "name",
             "Name",
-            Kind::Text,
+            FieldKind::Text,
             "In the username, hyphens become underscores",
         ),
         Field::new(
             "object",
             "Object",
-            Kind::Text,
+            FieldKind::Text,
             "The name or pattern to which the access applies",
         ),
     ];
-    let access = vec![Field::new("grant", "Access", Kind::Options(grants), "")];
+    let access = vec![Field::new(
+        "grant",
+        "Access",
+        FieldKind::Options(grants),
+        "",
+    )];
     Ok(Form {
         introduction: Some(
             html! { p { "An account gets its own Secret, and its password can be rotated without downtime." } },
@@ -71,7 +76,7 @@ fn form(context: &Context, _: &FormValues) -> Result<Form, Failure> {
 }
 
 fn propose(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
-    let (at, support) = (&context.subject.at, support(context)?);
+    let (at, support) = (&context.loaded.at, support(context)?);
     let [name, object, grant] = ["name", "object", "grant"].map(|it| values.get(it));
     if name.is_empty() || object.is_empty() {
         return Err(Failure::bad_request("Enter a name and an object."));

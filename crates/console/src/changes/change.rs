@@ -13,7 +13,7 @@ use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
 use crate::html::layout::path;
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 /// Something that a user can do with a Database.
 pub struct Change {
@@ -22,7 +22,7 @@ pub struct Change {
     pub label: &'static str,
     pub purpose: Purpose,
     /// Whether the change is possible in the Database's state.
-    pub applies: fn(&Subject) -> bool,
+    pub applies: fn(&LoadedDatabase) -> bool,
     /// Builds the form, given the values of the request.
     pub form: fn(&Context, &FormValues) -> Result<Form, Failure>,
     pub propose: fn(&Context, &FormValues) -> Result<Proposal, Failure>,
@@ -35,14 +35,14 @@ pub fn no_form(_: &Context, _: &FormValues) -> Result<Form, Failure> {
 }
 
 /// Whether the members of the Database are supposed to run.
-pub fn is_running(subject: &Subject) -> bool {
-    !subject.database.spec.stopped && subject.database.metadata.deletion_timestamp.is_none()
+pub fn is_running(loaded: &LoadedDatabase) -> bool {
+    !loaded.database.spec.stopped && loaded.database.metadata.deletion_timestamp.is_none()
 }
 
 /// A Database and its related objects. A failure to read one of them affects only the changes that
 /// need it, so a Database with a broken class can still be deleted.
 pub struct Context {
-    pub subject: Subject,
+    pub loaded: LoadedDatabase,
     /// Whether the backend allows the purpose `Administer`.
     pub may_administer: bool,
     class: Result<Class, Failure>,
@@ -52,21 +52,18 @@ pub struct Context {
 }
 
 impl Context {
-    pub async fn load(caller: &Caller, subject: Subject) -> Self {
+    pub async fn load(caller: &Caller, loaded: LoadedDatabase) -> Self {
         let (class, backups, operations, stores) = tokio::join!(
-            Class::of(&subject.client, &subject.database),
-            subject.backups(),
-            subject.operations(),
-            backup_stores(&subject.client, &subject.at.namespace),
+            Class::of(&loaded.client, &loaded.database),
+            loaded.backups(),
+            loaded.operations(),
+            backup_stores(&loaded.client, &loaded.at.namespace),
         );
         Self {
-            may_administer: caller
-                .client(Purpose::Administer, &subject.at)
-                .await
-                .is_ok(),
+            may_administer: caller.client(Purpose::Administer, &loaded.at).await.is_ok(),
             class: class.map_err(Failure::from),
             stores: stores.map_err(Failure::from),
-            subject,
+            loaded,
             backups,
             operations,
         }
@@ -91,9 +88,9 @@ impl Context {
     /// Identifies the Database, its spec and its data. A change is applied only to the revision for
     /// which its form was shown.
     pub fn revision(&self) -> String {
-        let Subject {
+        let LoadedDatabase {
             database, status, ..
-        } = &self.subject;
+        } = &self.loaded;
         format!(
             "{}/{}/{}",
             database.uid().unwrap_or_default(),
@@ -104,12 +101,12 @@ impl Context {
 
     /// Proposes a write, after which the user returns to the Database's page.
     pub fn propose(&self, write: Write) -> Proposal {
-        Proposal::new(write, path(&self.subject.at))
+        Proposal::new(write, path(&self.loaded.at))
     }
 
     /// Proposes a merge patch of the Database.
     pub fn patch(&self, patch: Value) -> Proposal {
-        let current = json!(self.subject.database);
+        let current = json!(self.loaded.database);
         self.propose(Write::Patch { current, patch })
     }
 
@@ -122,7 +119,7 @@ impl Context {
         values: &FormValues,
         mut spec: Value,
     ) -> Proposal {
-        let at = &self.subject.at;
+        let at = &self.loaded.at;
         spec["databaseName"] = json!(at.name);
         let name = format!("{}-{verb}-{}", at.name, values.get(REQUEST_ID));
         self.propose(Write::Create(manifests::object(

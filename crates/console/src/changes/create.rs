@@ -21,7 +21,7 @@ use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::cluster;
 use crate::failure::Failure;
-use crate::html::fields::{Choice, Field, FormValues, Kind, Section};
+use crate::html::fields::{Choice, Field, FieldKind, FormValues, Section};
 use crate::html::layout::{Page, alerts, path};
 
 /// The value of the field `store` that schedules no backups. It is not a valid name of a store.
@@ -37,7 +37,7 @@ pub(crate) async fn choose(
     let namespaces: BTreeSet<_> = places.iter().map(|it| it.namespace.clone()).collect();
     let mut sites: BTreeSet<_> = inventory.sites.iter().map(|it| it.name_any()).collect();
     sites.extend(places.into_iter().map(|it| it.site));
-    let suggested = |all: BTreeSet<String>| Kind::Suggested(all.into_iter().collect());
+    let suggested = |all: BTreeSet<String>| FieldKind::Suggested(all.into_iter().collect());
     let site = if caller.is_hub() {
         values.get("site")
     } else {
@@ -52,7 +52,7 @@ pub(crate) async fn choose(
         form.row {
             @if caller.is_hub() { (Field::new("site", "Site", suggested(sites), "").show(&values)) }
             (Field::new("namespace", "Namespace", suggested(namespaces), "").show(&values))
-            (Field::new("name", "Name", Kind::Text, "").show(&values))
+            (Field::new("name", "Name", FieldKind::Text, "").show(&values))
             button.primary { "Choose an engine" }
         }
         @if !values.0.is_empty() { (engines(&caller, &at).await.unwrap_or_else(|it| alerts([it.message]))) }
@@ -121,7 +121,8 @@ impl Creation {
         let mut sections = if object.spec.presets.is_empty() {
             vec![Section::new("Size", custom), self.backups()]
         } else {
-            let presets = Kind::Options(object.spec.presets.iter().map(preset_choice).collect());
+            let presets =
+                FieldKind::Options(object.spec.presets.iter().map(preset_choice).collect());
             let size = Section::new("Size", vec![Field::new("preset", "Size", presets, "")]);
             vec![
                 size,
@@ -184,7 +185,12 @@ impl Creation {
         }
         Section::new(
             "Backups",
-            vec![Field::new("store", "Backups", Kind::Options(choices), "")],
+            vec![Field::new(
+                "store",
+                "Backups",
+                FieldKind::Options(choices),
+                "",
+            )],
         )
     }
 
@@ -267,13 +273,13 @@ fn import_fields() -> Vec<Field> {
         Field::new(
             "/spec/importFrom/secretName",
             "Secret of the source",
-            Kind::Text,
+            FieldKind::Text,
             secret,
         ),
         Field::new(
             "/spec/importFrom/databaseName",
             "Source Database",
-            Kind::Text,
+            FieldKind::Text,
             database,
         ),
     ]

@@ -13,7 +13,7 @@ use super::proposal::Proposal;
 use super::spec_fields;
 use crate::backend::Purpose;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind, Section};
+use crate::html::fields::{Field, FieldKind, FormValues, Section};
 
 pub const EDIT: Change = Change {
     path: "edit",
@@ -24,14 +24,14 @@ pub const EDIT: Change = Change {
     propose: |context, values| {
         let form = edit_form(context)?;
         let mut patch = values.patch(form.fields(), &form.initial)?;
-        spec_fields::sync_memory_request(&mut patch, &context.subject.database.spec.resources);
+        spec_fields::sync_memory_request(&mut patch, &context.loaded.database.spec.resources);
         Ok(context.patch(patch))
     },
 };
 
 fn edit_form(context: &Context) -> Result<Form, Failure> {
     let manifest = &context.class()?.manifest;
-    let mut shown = context.subject.database.clone();
+    let mut shown = context.loaded.database.clone();
     let Resources { requests, limits } = &mut shown.spec.resources;
     limits.memory = limits.memory.take().or(requests.memory.take());
     let settings = spec_fields::settings(manifest, shown.spec.config.keys());
@@ -55,14 +55,14 @@ pub const UPGRADE: Change = Change {
 };
 
 fn upgrade_form(context: &Context) -> Result<Form, Failure> {
-    let (class, database) = (context.class()?, &context.subject.database);
+    let (class, database) = (context.class()?, &context.loaded.database);
     let mut fields = vec![spec_fields::version(&class.object)];
     let has_strategies = class.manifest.import.is_some() && context.may_administer;
     fields.extend(has_strategies.then(|| {
         Field::new(
             "/spec/changes/upgradeStrategy",
             "Strategy",
-            Kind::Choice(vec!["InPlace".to_owned(), "BlueGreen".to_owned()]),
+            FieldKind::Choice(vec!["InPlace".to_owned(), "BlueGreen".to_owned()]),
             "For a new major version. BlueGreen has less downtime, and needs twice the resources",
         )
     }));
@@ -90,24 +90,24 @@ fn schedule_form(context: &Context, _: &FormValues) -> Result<Form, Failure> {
     let support =
         support.ok_or_else(|| Failure::bad_request("This engine does not support backups."))?;
     let names = stores.iter().map(ResourceExt::name_any).collect();
-    let intervals = Kind::Choice(vec!["Daily".to_owned(), "Weekly".to_owned()]);
+    let intervals = FieldKind::Choice(vec!["Daily".to_owned(), "Weekly".to_owned()]);
     let mut fields = vec![
         Field::new(
             "/storeName",
             "Store",
-            Kind::Choice(names),
+            FieldKind::Choice(names),
             "An administrator defines the stores",
         ),
         Field::new(
             "/schedule",
             "Schedule",
-            Kind::Text,
+            FieldKind::Text,
             "In cron format. Default: 0 2 * * *",
         ),
         Field::new(
             "/timeZone",
             "Time zone",
-            Kind::Text,
+            FieldKind::Text,
             "For example Europe/Berlin. Default: UTC",
         ),
         Field::new(
@@ -121,12 +121,12 @@ fn schedule_form(context: &Context, _: &FormValues) -> Result<Form, Failure> {
         fields.push(Field::new(
             "log-archive",
             "Point-in-time recovery",
-            Kind::Flag,
+            FieldKind::Flag,
             "",
         ));
     }
     let mut form = Form::new("Backups", fields);
-    let current = backup_settings(&context.subject.database);
+    let current = backup_settings(&context.loaded.database);
     let default_store = manifests::backup_store(stores, None)?.map(ResourceExt::name_any);
     let has_log = current.is_none_or(|it| it.policy.log_archive) && support.spool.is_some();
     form.initial = FormValues::of(form.fields(), &json!(current))
@@ -143,7 +143,7 @@ fn schedule_backups(context: &Context, values: &FormValues) -> Result<Proposal, 
         return Err(Failure::bad_request(message));
     }
     // An inherited policy is copied, so that its retention stays in effect.
-    let current = backup_settings(&context.subject.database);
+    let current = backup_settings(&context.loaded.database);
     let mut backup = current.map_or(json!({}), |it| json!(it));
     let shown = FormValues::of(form.fields(), &backup);
     let edits = values.patch(form.fields(), &shown)?;

@@ -8,7 +8,7 @@ use super::dialog::Form;
 use super::proposal::{Proposal, Write};
 use crate::backend::Purpose;
 use crate::failure::Failure;
-use crate::html::fields::{Choice, Field, FormValues, Kind};
+use crate::html::fields::{Choice, Field, FieldKind, FormValues};
 
 pub const START: Change = Change {
     path: "start-import",
@@ -24,7 +24,7 @@ pub const START: Change = Change {
     propose: |context, _| {
         let mut proposal = context.patch(json!({"spec": {"importFrom": {"preflightOnly": null}}}));
         let warnings = context
-            .subject
+            .loaded
             .status
             .import
             .iter()
@@ -62,7 +62,7 @@ pub const CUTOVER: Change = Change {
         ];
         Ok(Form::new(
             "Step",
-            vec![Field::new("step", "Step", Kind::Options(steps), "")],
+            vec![Field::new("step", "Step", FieldKind::Options(steps), "")],
         ))
     },
     propose: cutover,

@@ -19,7 +19,7 @@ pub const APPROVE: Change = Change {
     applies: |it| it.status.pending_plan.is_some(),
     form: |context, _| {
         let hash = context
-            .subject
+            .loaded
             .status
             .pending_plan
             .as_ref()
@@ -34,7 +34,7 @@ pub const APPROVE: Change = Change {
 };
 
 fn approve(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
-    let pending = context.subject.status.pending_plan.as_ref();
+    let pending = context.loaded.status.pending_plan.as_ref();
     let plan = pending
         .filter(|it| it.hash == values.get("hash"))
         .ok_or_else(|| {
@@ -86,7 +86,7 @@ pub const DELETE: Change = Change {
     applies: |it| it.database.metadata.deletion_timestamp.is_none(),
     form: no_form,
     propose: |context, _| {
-        let database = &context.subject.database;
+        let database = &context.loaded.database;
         let danger = if database.spec.deletion_policy == DeletionPolicy::Delete {
             "The data is permanently lost: with deletionPolicy: Delete, the volumes and \
              credentials are deleted with the database."

@@ -28,7 +28,7 @@ use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
 use crate::html::layout::path;
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 use change::{Change, Context};
 use dialog::Dialog;
 
@@ -67,15 +67,19 @@ fn find(path: &str) -> Option<&'static Change> {
 }
 
 /// Renders links to those `changes` that apply to the Database and are open to the user.
-pub(crate) async fn buttons(caller: &Caller, subject: &Subject, changes: &[&Change]) -> Markup {
+pub(crate) async fn buttons(
+    caller: &Caller,
+    loaded: &LoadedDatabase,
+    changes: &[&Change],
+) -> Markup {
     let mut offered = vec![];
     for change in changes {
-        if (change.applies)(subject) && caller.client(change.purpose, &subject.at).await.is_ok() {
+        if (change.applies)(loaded) && caller.client(change.purpose, &loaded.at).await.is_ok() {
             offered.push(change);
         }
     }
     html! {
-        p.actions { @for it in offered { a.button href={ (path(&subject.at)) "/" (it.path) } { (it.label) } } }
+        p.actions { @for it in offered { a.button href={ (path(&loaded.at)) "/" (it.path) } { (it.label) } } }
     }
 }
 
@@ -94,17 +98,17 @@ pub(crate) async fn handle(
     };
     // A clone needs the permission to create, which does not include reading its source.
     caller.client(Purpose::View, &at).await?;
-    let subject = Subject::load(&caller, change.purpose, at).await?;
-    let title = format!("{}: {}", change.label, caller.name_of(&subject.at));
-    if !(change.applies)(&subject) {
+    let loaded = LoadedDatabase::load(&caller, change.purpose, at).await?;
+    let title = format!("{}: {}", change.label, caller.name_of(&loaded.at));
+    if !(change.applies)(&loaded) {
         let message = format!("{title} is not possible in the current state of the database.");
         return Err(Failure::new(StatusCode::CONFLICT, message));
     }
-    let context = Box::pin(Context::load(&caller, subject)).await;
+    let context = Box::pin(Context::load(&caller, loaded)).await;
     let dialog = Dialog {
         caller: &caller,
-        client: &context.subject.client,
-        at: &context.subject.at,
+        client: &context.loaded.client,
+        at: &context.loaded.at,
         title,
         revision: context.revision(),
         form: (change.form)(&context, &values)?,

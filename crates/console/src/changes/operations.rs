@@ -12,8 +12,8 @@ use super::dialog::Form;
 use super::proposal::{Proposal, Write};
 use crate::backend::Purpose;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind};
-use crate::subject::Subject;
+use crate::html::fields::{Field, FieldKind, FormValues};
+use crate::loaded_database::LoadedDatabase;
 
 const OPERATION: &str = "DatabaseOperation";
 const ACCEPT_DATA_LOSS: &str = "accept-data-loss";
@@ -25,7 +25,7 @@ pub const BACK_UP: Change = Change {
     applies: |it| is_running(it) && backup_settings(&it.database).is_some(),
     form: no_form,
     propose: |context, values| {
-        let store = backup_settings(&context.subject.database).map_or("", |it| &it.store_name);
+        let store = backup_settings(&context.loaded.database).map_or("", |it| &it.store_name);
         let effect =
             format!("Takes a backup now, into the store {store}. The database keeps serving.");
         let proposal = context.request("DatabaseBackup", "backup", values, json!({}));
@@ -42,8 +42,8 @@ pub const RESTART: Change = Change {
     propose: |context, values| {
         let danger = accepted_risk(context, values);
         let spec = json!({"restart": {"acceptDataLoss": danger.as_ref().and(Some(true))}});
-        let status = &context.subject.status;
-        let effect = match (&context.subject.member_names()[..], &status.leader) {
+        let status = &context.loaded.status;
+        let effect = match (&context.loaded.member_names()[..], &status.leader) {
             ([only], _) => {
                 format!("Restarts {only}, the only member. The database is unavailable meanwhile.")
             }
@@ -53,7 +53,7 @@ pub const RESTART: Change = Change {
             ),
             (all, None) => format!("Restarts {} one at a time.", all.join(", ")),
         };
-        let risks = risks(&context.subject, Disruption::Restart);
+        let risks = risks(&context.loaded, Disruption::Restart);
         let mut proposal = context
             .request(OPERATION, "restart", values, spec)
             .effect(effect);
@@ -69,32 +69,32 @@ pub const SWITCH_OVER: Change = Change {
     applies: |it| is_running(it) && !followers(it).is_empty(),
     form: |context, _| {
         let (followers, hint) = (
-            followers(&context.subject),
+            followers(&context.loaded),
             "Default: the most up-to-date follower",
         );
-        let field = Field::new("to", "New leader", Kind::Choice(followers), hint);
+        let field = Field::new("to", "New leader", FieldKind::Choice(followers), hint);
         Ok(with_risks(context, Form::new("Switchover", vec![field])))
     },
     propose: switch_over,
 };
 
-fn leader_group(subject: &Subject) -> Option<&GroupStatus> {
-    let leader = subject.status.leader.as_ref()?;
-    let mut groups = subject.status.groups.iter();
+fn leader_group(loaded: &LoadedDatabase) -> Option<&GroupStatus> {
+    let leader = loaded.status.leader.as_ref()?;
+    let mut groups = loaded.status.groups.iter();
     groups.find(|group| group.members.iter().any(|it| it.name == *leader))
 }
 
-fn followers(subject: &Subject) -> Vec<String> {
-    let members = leader_group(subject).into_iter().flat_map(|it| &it.members);
+fn followers(loaded: &LoadedDatabase) -> Vec<String> {
+    let members = leader_group(loaded).into_iter().flat_map(|it| &it.members);
     let names = members.map(|it| it.name.clone());
     names
-        .filter(|it| Some(it) != subject.status.leader.as_ref())
+        .filter(|it| Some(it) != loaded.status.leader.as_ref())
         .collect()
 }
 
 fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
-    let subject = &context.subject;
-    let has_elections = leader_group(subject).is_some_and(|it| it.lease_milliseconds.is_some());
+    let loaded = &context.loaded;
+    let has_elections = leader_group(loaded).is_some_and(|it| it.lease_milliseconds.is_some());
     if !has_elections && context.class()?.manifest.elections != Elections::Engine {
         return Err(Failure::bad_request(
             "This database was created without leader elections, so its leader cannot be changed.",
@@ -103,7 +103,7 @@ fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failu
     let (to, danger) = (values.given("to"), accepted_risk(context, values));
     let effect = format!(
         "Moves the leadership from {} to {}. Writes pause until the new leader is ready, and clients reconnect.",
-        subject.status.leader.as_deref().unwrap_or_default(),
+        loaded.status.leader.as_deref().unwrap_or_default(),
         to.as_deref().unwrap_or("the most up-to-date follower")
     );
     let spec = json!({"switchover": {"to": to, "acceptDataLoss": danger.as_ref().and(Some(true))}});
@@ -114,8 +114,8 @@ fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failu
 }
 
 /// Returns what the members report as the consequences of a disruption.
-fn risks(subject: &Subject, disruption: Disruption) -> Vec<String> {
-    let all = subject.status.warnings.iter();
+fn risks(loaded: &LoadedDatabase, disruption: Disruption) -> Vec<String> {
+    let all = loaded.status.warnings.iter();
     let matching = all.filter(|it| it.applies_to == Some(disruption));
     matching
         .map(|it| format!("{}: {}", it.member, it.message))
@@ -124,12 +124,17 @@ fn risks(subject: &Subject, disruption: Disruption) -> Vec<String> {
 
 /// Adds the option to accept data loss, if a leader change would lose data.
 fn with_risks(context: &Context, mut form: Form) -> Form {
-    let risks = risks(&context.subject, Disruption::LeaderChange);
+    let risks = risks(&context.loaded, Disruption::LeaderChange);
     if !risks.is_empty() {
         form.introduction = Some(html! {
             p.alert { "A leader change would lose data, so the operation waits unless you accept that. " (risks.join(" ")) }
         });
-        let field = Field::new(ACCEPT_DATA_LOSS, "Accept the data loss", Kind::Flag, "");
+        let field = Field::new(
+            ACCEPT_DATA_LOSS,
+            "Accept the data loss",
+            FieldKind::Flag,
+            "",
+        );
         form.sections[0]
             .fields
             .extend(context.may_administer.then_some(field));
@@ -139,7 +144,7 @@ fn with_risks(context: &Context, mut form: Form) -> Form {
 
 fn accepted_risk(context: &Context, values: &FormValues) -> Option<String> {
     values.given(ACCEPT_DATA_LOSS)?;
-    let risks = risks(&context.subject, Disruption::LeaderChange).join(" ");
+    let risks = risks(&context.loaded, Disruption::LeaderChange).join(" ");
     Some(format!(
         "Data that the engine has not replicated is lost. {risks}"
     ))

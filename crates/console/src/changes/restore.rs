@@ -13,9 +13,9 @@ use super::dialog::Form;
 use super::proposal::{Proposal, Write};
 use crate::backend::Purpose;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind};
+use crate::html::fields::{Field, FieldKind, FormValues};
 use crate::html::layout::path;
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 const ACKNOWLEDGE: &str = "restart-clients";
 
@@ -55,23 +55,23 @@ pub const IN_PLACE: Change = Change {
             let label = "I will restart the applications afterwards";
             form.sections[0]
                 .fields
-                .push(Field::new(ACKNOWLEDGE, label, Kind::Flag, ""));
+                .push(Field::new(ACKNOWLEDGE, label, FieldKind::Flag, ""));
         }
         Ok(form)
     },
     propose: in_place,
 };
 
-fn has_backups(subject: &Subject) -> bool {
-    let status = subject.status.backup.as_ref();
+fn has_backups(loaded: &LoadedDatabase) -> bool {
+    let status = loaded.status.backup.as_ref();
     status.is_some_and(|it| it.last_backup_time.is_some() || it.last_volume_snapshot_time.is_some())
 }
 
 fn with_new_name(context: &Context, mut form: Form, suffix: &str) -> Form {
-    let field = Field::new("name", "Name of the new database", Kind::Text, "");
+    let field = Field::new("name", "Name of the new database", FieldKind::Text, "");
     form.sections[0].fields.push(field);
     // Names have at most 32 characters.
-    let name = format!("{:.23}-{suffix}", context.subject.at.name);
+    let name = format!("{:.23}-{suffix}", context.loaded.at.name);
     form.initial = form.initial.with("name", Some(name));
     form
 }
@@ -80,15 +80,15 @@ fn with_new_name(context: &Context, mut form: Form, suffix: &str) -> Form {
 fn point_form(context: &Context, values: &FormValues) -> Result<Form, Failure> {
     let all = context.backups()?.iter();
     let completed = all.filter(|it| it.status.as_ref().is_some_and(|it| it.result.is_some()));
-    let backups = Kind::Choice(completed.map(kube::ResourceExt::name_any).collect());
-    let settings = backup_settings(&context.subject.database);
+    let backups = FieldKind::Choice(completed.map(kube::ResourceExt::name_any).collect());
+    let settings = backup_settings(&context.loaded.database);
     let time_hint = if settings.is_some_and(|it| it.policy.log_archive) {
         "Replays the archived log up to this moment"
     } else {
         "There is no log archive, so this selects the last backup before this moment"
     };
     let fields = vec![
-        Field::new("time", "Time in UTC", Kind::Time, time_hint),
+        Field::new("time", "Time in UTC", FieldKind::Time, time_hint),
         Field::new(
             "backup",
             "Backup",
@@ -128,14 +128,14 @@ fn source(context: &Context, values: &FormValues) -> Result<(RestoreFrom, String
         }
         (None, None) => RecoveryPoint::Latest,
     };
-    let database = &context.subject.database;
+    let database = &context.loaded.database;
     let from = manifests::restore_from(database, &point, Timestamp::now())?;
     Ok((from, point.describe(database)))
 }
 
 fn to_new_database(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
     let (from, description) = source(context, values)?;
-    let Subject { at, database, .. } = &context.subject;
+    let LoadedDatabase { at, database, .. } = &context.loaded;
     let name = values.given("name");
     let name = name.ok_or_else(|| Failure::bad_request("Enter the name of the new database."))?;
     let copy = manifests::restored_copy(database, &name, &from);
@@ -158,7 +158,7 @@ fn in_place(context: &Context, values: &FormValues) -> Result<Proposal, Failure>
         let message = "Clients of this engine can stop working after the restore. Confirm that you will restart the applications.";
         return Err(Failure::bad_request(message));
     }
-    let spec = manifests::in_place_restore(&context.subject.database, &from, is_acknowledged);
+    let spec = manifests::in_place_restore(&context.loaded.database, &from, is_acknowledged);
     let danger = format!(
         "The data is replaced with {description}. Later writes, including those made during the \
          restore, remain only on the old volumes."

@@ -7,7 +7,7 @@ use backlot_standard::config::{Apply, Setting, SettingType};
 use backlot_standard::manifest::Manifest;
 use serde_json::Value;
 
-use crate::html::fields::{Field, Kind, plain};
+use crate::html::fields::{Field, FieldKind, plain};
 
 const MEMORY_LIMIT: &str = "/spec/resources/limits/memory";
 
@@ -16,7 +16,7 @@ pub fn version(class: &DatabaseClass) -> Field {
     Field::new(
         "/spec/version",
         "Version",
-        Kind::Choice(versions.collect()),
+        FieldKind::Choice(versions.collect()),
         "",
     )
 }
@@ -27,7 +27,7 @@ pub fn settings<'a>(manifest: &Manifest, set: impl Iterator<Item = &'a String>) 
     let hint = "Passed to the engine as written. May require a restart.";
     let declared = manifest.config.iter().map(|(key, it)| setting(key, it));
     declared
-        .chain(undeclared.map(|key| setting_field(key, Kind::Text, hint)))
+        .chain(undeclared.map(|key| setting_field(key, FieldKind::Text, hint)))
         .collect()
 }
 
@@ -62,25 +62,25 @@ pub fn sizes(manifest: &Manifest) -> Vec<Field> {
         Field::new(
             "/spec/members",
             "Members",
-            Kind::Number,
+            FieldKind::Number,
             &members.unwrap_or_default(),
         ),
         Field::new(
             MEMORY_LIMIT,
             "Memory",
-            Kind::Quantity,
+            FieldKind::Quantity,
             &memory.unwrap_or_default(),
         ),
         Field::new(
             "/spec/resources/limits/cpu",
             "CPU",
-            Kind::Quantity,
+            FieldKind::Quantity,
             "CPU limit per member, e.g. 500m",
         ),
         Field::new(
             "/spec/storage/size",
             "Storage",
-            Kind::Quantity,
+            FieldKind::Quantity,
             "Size of each volume, e.g. 20Gi",
         ),
     ]
@@ -88,9 +88,9 @@ pub fn sizes(manifest: &Manifest) -> Vec<Field> {
 
 fn setting(key: &str, setting: &Setting) -> Field {
     let kind = match setting.kind {
-        SettingType::Boolean => Kind::Choice(vec!["true".to_owned(), "false".to_owned()]),
-        _ if setting.allowed.is_empty() => Kind::Text,
-        _ => Kind::Choice(setting.allowed.clone()),
+        SettingType::Boolean => FieldKind::Choice(vec!["true".to_owned(), "false".to_owned()]),
+        _ if setting.allowed.is_empty() => FieldKind::Text,
+        _ => FieldKind::Choice(setting.allowed.clone()),
     };
     let applied = match setting.apply {
         Apply::Live => "Applied without a restart.",
@@ -109,7 +109,7 @@ fn setting(key: &str, setting: &Setting) -> Field {
     setting_field(key, kind, &hint)
 }
 
-fn setting_field(key: &str, kind: Kind, hint: &str) -> Field {
+fn setting_field(key: &str, kind: FieldKind, hint: &str) -> Field {
     let pointer = format!("/spec/config/{}", key.replace('~', "~0").replace('/', "~1"));
     Field::new(&pointer, key, kind, hint)
 }

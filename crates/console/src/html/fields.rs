@@ -73,10 +73,10 @@ pub struct Field {
     name: String,
     label: String,
     hint: String,
-    kind: Kind,
+    kind: FieldKind,
 }
 
-pub enum Kind {
+pub enum FieldKind {
     Text,
     Number,
     /// A Kubernetes quantity.
@@ -96,7 +96,7 @@ pub enum Kind {
     Flag,
 }
 
-/// One option of [`Kind::Options`].
+/// One option of [`FieldKind::Options`].
 pub struct Choice {
     pub value: String,
     pub label: String,
@@ -114,7 +114,7 @@ impl Choice {
 }
 
 impl Field {
-    pub fn new(name: &str, label: &str, kind: Kind, hint: &str) -> Self {
+    pub fn new(name: &str, label: &str, kind: FieldKind, hint: &str) -> Self {
         Self {
             name: name.to_owned(),
             label: label.to_owned(),
@@ -132,31 +132,31 @@ impl Field {
         let value = values.get(&self.name);
         let hint = (!self.hint.is_empty()).then(|| format!("{name}-hint"));
         let control = match &self.kind {
-            Kind::Options(all) => return self.show_options(all, value),
-            Kind::Choice(all) => html! {
+            FieldKind::Options(all) => return self.show_options(all, value),
+            FieldKind::Choice(all) => html! {
                 select id=(name) name=(name) aria-describedby=[&hint] {
                     option value="" { "–" }
                     @for it in all { option selected[it == value] { (it) } }
                     @if !value.is_empty() && all.iter().all(|it| it != value) { option selected { (value) } }
                 }
             },
-            Kind::Suggested(all) => html! {
+            FieldKind::Suggested(all) => html! {
                 input id=(name) name=(name) value=(value) list={ (name) "-list" } autocapitalize="none" aria-describedby=[&hint];
                 datalist id={ (name) "-list" } { @for it in all { option value=(it) {} } }
             },
-            Kind::Pairs => html! {
+            FieldKind::Pairs => html! {
                 textarea id=(name) name=(name) aria-describedby=[&hint] spellcheck="false" { (value) }
             },
-            Kind::Flag => html! {
+            FieldKind::Flag => html! {
                 input id=(name) name=(name) type="checkbox" checked[!value.is_empty()] aria-describedby=[&hint];
             },
-            Kind::Time => html! {
+            FieldKind::Time => html! {
                 input id=(name) name=(name) value=(value) type="datetime-local" step="1" aria-describedby=[&hint];
             },
-            Kind::Number => html! {
+            FieldKind::Number => html! {
                 input id=(name) name=(name) value=(value) inputmode="numeric" aria-describedby=[&hint];
             },
-            Kind::Text | Kind::Quantity | Kind::List => html! {
+            FieldKind::Text | FieldKind::Quantity | FieldKind::List => html! {
                 input id=(name) name=(name) value=(value) autocapitalize="none" aria-describedby=[&hint];
             },
         };
@@ -187,19 +187,19 @@ impl Field {
             |expected| Failure::bad_request(format!("{}: `{text}` is not {expected}", self.label));
         Ok(match self.kind {
             _ if text.is_empty() => Value::Null,
-            Kind::Quantity if quantity::millis(&text.into()).is_none() => {
+            FieldKind::Quantity if quantity::millis(&text.into()).is_none() => {
                 return Err(invalid("a quantity; use e.g. 500m, 2 or 4Gi"));
             }
-            Kind::Text
-            | Kind::Quantity
-            | Kind::Time
-            | Kind::Choice(_)
-            | Kind::Suggested(_)
-            | Kind::Options(_) => json!(text),
-            Kind::Flag => json!(true),
-            Kind::Number => json!(text.parse::<u32>().map_err(|_| invalid("a whole number"))?),
-            Kind::List => text.split(',').map(str::trim).collect(),
-            Kind::Pairs => {
+            FieldKind::Text
+            | FieldKind::Quantity
+            | FieldKind::Time
+            | FieldKind::Choice(_)
+            | FieldKind::Suggested(_)
+            | FieldKind::Options(_) => json!(text),
+            FieldKind::Flag => json!(true),
+            FieldKind::Number => json!(text.parse::<u32>().map_err(|_| invalid("a whole number"))?),
+            FieldKind::List => text.split(',').map(str::trim).collect(),
+            FieldKind::Pairs => {
                 let lines = text.lines().filter(|it| !it.trim().is_empty());
                 let pairs = lines.map(|it| {
                     it.split_once('=')
@@ -259,7 +259,7 @@ impl Section {
 pub fn apply_button(name_to_type: Option<&str>, values: &FormValues) -> Markup {
     html! {
         @if let Some(name) = name_to_type {
-            .narrow { (Field::new("confirm", &format!("Type {name} to confirm"), Kind::Text, "").show(values)) }
+            .narrow { (Field::new("confirm", &format!("Type {name} to confirm"), FieldKind::Text, "").show(values)) }
             button.danger name="apply" value="yes" { "Apply this plan" }
         } @else {
             button.primary name="apply" value="yes" { "Apply this plan" }

@@ -12,7 +12,7 @@ use maud::{Markup, html};
 
 use crate::caller::Caller;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind};
+use crate::html::fields::{Field, FieldKind, FormValues};
 use crate::html::layout::{Page, alerts, live, named_table};
 use crate::problems;
 
@@ -84,10 +84,10 @@ fn filters(values: &FormValues) -> Result<Vec<Filter>, Failure> {
 fn filter_form(caller: &Caller, all: &[Arc<FleetDatabase>], values: &FormValues) -> Markup {
     let choice = |of: fn(&FleetDatabase) -> String| {
         let values: BTreeSet<_> = all.iter().map(|it| of(it)).collect();
-        Kind::Choice(values.into_iter().collect())
+        FieldKind::Choice(values.into_iter().collect())
     };
     let fields = [
-        ("name", "Name", Kind::Text),
+        ("name", "Name", FieldKind::Text),
         ("site", "Site", choice(|it| it.spec.site.clone())),
         (
             "namespace",
@@ -100,15 +100,15 @@ fn filter_form(caller: &Caller, all: &[Arc<FleetDatabase>], values: &FormValues)
             "Health",
             choice(|it| it.state().health.to_string()),
         ),
-        ("below", "Version below", Kind::Text),
+        ("below", "Version below", FieldKind::Text),
     ];
     let fields = fields
         .into_iter()
         .filter(|it| it.0 != "site" || caller.is_hub());
     let problem = values
         .given("problem")
-        .map(|it| ("problem", "Problem", Kind::Choice(vec![it])));
-    let flags = FLAGS.map(|(name, label, _)| (name, label, Kind::Flag));
+        .map(|it| ("problem", "Problem", FieldKind::Choice(vec![it])));
+    let flags = FLAGS.map(|(name, label, _)| (name, label, FieldKind::Flag));
     html! {
         form.row role="search" {
             @for (name, label, kind) in fields.chain(problem).chain(flags) {

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::caller::Caller;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind, Section, apply_button};
+use crate::html::fields::{Field, FieldKind, FormValues, Section, apply_button};
 use crate::html::layout::{Page, alerts, code, live, named_table};
 
 pub(crate) async fn list(caller: Caller) -> Result<Page, Failure> {
@@ -213,7 +213,7 @@ fn controls(rollout: &DatabaseRollout) -> Markup {
     let place = Field::new(
         "place",
         "Databases to skip (site, site/namespace or site/namespace/name)",
-        Kind::Text,
+        FieldKind::Text,
         "",
     );
     html! {
@@ -242,7 +242,7 @@ fn form_with(caller: &Caller, above: &Markup, values: &FormValues) -> Page {
 }
 
 fn fields() -> [Section; 3] {
-    use Kind::{Flag, List, Number, Pairs, Text};
+    use FieldKind::{Flag, List, Number, Pairs, Text};
     let (field, list, pairs) = (
         Field::new,
         "Comma-separated list of names. Default: all",

@@ -25,7 +25,7 @@ use kube::runtime::watcher::{Config, Error, Event, watcher};
 use kube::{Api, Client};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::limits::{self, Pace};
+use super::limits::{self, RateLimiter};
 use crate::context::Hub;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -47,8 +47,8 @@ pub(super) async fn follow(
 ) -> Result<Infallible> {
     let client = counted(hub, site, client);
     let requests = limits::for_requests(client.clone());
-    let pace = Arc::new(Pace::new());
-    let watching = limits::for_watching(client, Arc::clone(&pace));
+    let rate_limiter = Arc::new(RateLimiter::new());
+    let watching = limits::for_watching(client, Arc::clone(&rate_limiter));
     heartbeat(&requests, operator, operator_namespaces).await?;
     // The Databases are listed again whenever the operator goes down or comes back, because that
     // changes the summary of every one.
@@ -65,7 +65,7 @@ pub(super) async fn follow(
         tokio::select! {
             changed = state_changes => changed?,
             failed = watch(hub, site, &watching, &requests, listed_at) => {
-                pace.check()?;
+                rate_limiter.check()?;
                 return failed;
             }
         }

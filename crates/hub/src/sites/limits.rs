@@ -50,19 +50,19 @@ const MAX_BUSY: Duration = Duration::from_mins(1);
 type LimitedBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BoxError>;
 
 /// Wraps a client for the watch on a site's Databases, which decodes each Database separately.
-pub(super) fn for_watching(client: Client, pace: Arc<Pace>) -> Client {
+pub(super) fn for_watching(client: Client, rate_limiter: Arc<RateLimiter>) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (client, pace) = (client.clone(), Arc::clone(&pace));
+        let (client, rate_limiter) = (client.clone(), Arc::clone(&rate_limiter));
         async move {
-            pace.spend(REQUEST_COST).await?;
+            rate_limiter.spend(REQUEST_COST).await?;
             let is_watch = is_watch(&request);
             let (head, body) = client.send(request).await?.into_parts();
             let body = if is_watch && head.status.is_success() {
-                paced_events(body, pace)
+                rate_limited_events(body, rate_limiter)
             } else {
                 // An error is as small as an envelope. kube decodes a redirect like a success.
                 let content = require(read(body, &Semaphore::new(1)).await?, is_small_page)?;
-                pace.spend(cost(&content, 0)).await?;
+                rate_limiter.spend(cost(&content, 0)).await?;
                 let is_error = !head.status.is_success();
                 into_body(require(content, |it| {
                     !is_error || it.len() <= MAX_ENVELOPE_BYTES
@@ -190,7 +190,7 @@ fn has_few_values(content: &[u8], max_objects: usize) -> bool {
 }
 
 /// Passes on complete events only, after checking their size and waiting for their allowance.
-fn paced_events(body: Body, pace: Arc<Pace>) -> LimitedBody {
+fn rate_limited_events(body: Body, rate_limiter: Arc<RateLimiter>) -> LimitedBody {
     let mut line = vec![];
     let frames = BodyStream::new(body)
         .err_into::<BoxError>()
@@ -206,9 +206,9 @@ fn paced_events(body: Body, pace: Arc<Pace>) -> LimitedBody {
                     events += 1;
                 }
             }
-            let (pace, cost) = (Arc::clone(&pace), cost(&data, events));
+            let (rate_limiter, cost) = (Arc::clone(&rate_limiter), cost(&data, events));
             async move {
-                pace.spend(cost).await?;
+                rate_limiter.spend(cost).await?;
                 require(complete.into(), |_| is_small).map(Frame::data)
             }
         });
@@ -227,7 +227,7 @@ fn cost(data: &[u8], events: u32) -> Duration {
 pub(super) struct Flooding;
 
 /// A token bucket that is filled with time.
-pub(super) struct Pace(Mutex<Bucket>);
+pub(super) struct RateLimiter(Mutex<Bucket>);
 
 struct Bucket {
     /// The time until which the allowance is used up.
@@ -235,7 +235,7 @@ struct Bucket {
     last_full: Instant,
 }
 
-impl Pace {
+impl RateLimiter {
     pub fn new() -> Self {
         let now = Instant::now();
         Self(Mutex::new(Bucket {
@@ -304,7 +304,10 @@ mod tests {
     async fn no_status_code_lifts_the_limits_of_a_list() {
         let list = format!(r#"{{"items": [], "x": [{}0]}}"#, "0,".repeat(100_000));
         for status in [200, 300, 500] {
-            let client = for_watching(answering(status, list.clone()), Arc::new(Pace::new()));
+            let client = for_watching(
+                answering(status, list.clone()),
+                Arc::new(RateLimiter::new()),
+            );
             assert!(!is_passed_on(&client, "/databases").await, "{status}");
         }
     }

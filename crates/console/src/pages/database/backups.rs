@@ -17,33 +17,33 @@ use crate::caller::Caller;
 use crate::changes;
 use crate::failure::Failure;
 use crate::html::layout::{Page, facts, named_table, path, unavailable};
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page, Failure> {
-    let subject = Subject::load(&caller, Purpose::View, at).await?;
-    let may_restore = caller.client(Purpose::Create, &subject.at).await.is_ok();
-    let restore = may_restore.then(|| format!("{}/restore", path(&subject.at)));
+    let loaded = LoadedDatabase::load(&caller, Purpose::View, at).await?;
+    let may_restore = caller.client(Purpose::Create, &loaded.at).await.is_ok();
+    let restore = may_restore.then(|| format!("{}/restore", path(&loaded.at)));
     let content = html! {
-        (policy(&subject))
-        (changes::buttons(&caller, &subject, changes::FOR_BACKUPS).await)
-        @match subject.backups().await {
+        (policy(&loaded))
+        (changes::buttons(&caller, &loaded, changes::FOR_BACKUPS).await)
+        @match loaded.backups().await {
             Ok(all) => {
-                (timeline(&subject, &all, restore.as_deref(), Timestamp::now()))
+                (timeline(&loaded, &all, restore.as_deref(), Timestamp::now()))
                 (list(&all, restore.as_deref()))
             },
             Err(failure) => (unavailable("Backups", &failure)),
         }
     };
-    Ok(frame(&caller, &subject, "Backups", &content, &html! {}).await)
+    Ok(frame(&caller, &loaded, "Backups", &content, &html! {}).await)
 }
 
-fn policy(subject: &Subject) -> Markup {
-    let Some(settings) = backup_settings(&subject.database) else {
+fn policy(loaded: &LoadedDatabase) -> Markup {
+    let Some(settings) = backup_settings(&loaded.database) else {
         return html! { p.note { "No backups are scheduled." } };
     };
     let policy = &settings.policy;
     let zone = policy.time_zone.as_deref().unwrap_or("UTC");
-    let protected = subject.summary.condition("Protected");
+    let protected = loaded.summary.condition("Protected");
     html! {
         (facts([
             ("Store", settings.store_name.clone()),
@@ -56,20 +56,20 @@ fn policy(subject: &Subject) -> Markup {
 }
 
 /// Returns the period in which every moment can be restored from the archived log.
-fn recovery_window(subject: &Subject, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
-    backup_settings(&subject.database).filter(|it| it.policy.log_archive)?;
-    let status = subject.status.backup.as_ref()?;
+fn recovery_window(loaded: &LoadedDatabase, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
+    backup_settings(&loaded.database).filter(|it| it.policy.log_archive)?;
+    let status = loaded.status.backup.as_ref()?;
     let end = status.latest_restore_time.as_ref().map_or(now, |it| it.0);
     Some((status.earliest_restore_time.as_ref()?.0, end))
 }
 
 fn timeline(
-    subject: &Subject,
+    loaded: &LoadedDatabase,
     all: &[DatabaseBackup],
     restore: Option<&str>,
     now: Timestamp,
 ) -> Markup {
-    let window = recovery_window(subject, now);
+    let window = recovery_window(loaded, now);
     let completed =
         |it: &DatabaseBackup| Some(it.status.as_ref()?.result.as_ref()?.completion_time.0);
     let points: Vec<_> = all

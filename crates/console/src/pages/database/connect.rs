@@ -21,26 +21,23 @@ use crate::changes;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
 use crate::html::layout::{Page, code, copy_button, named_table, path, unavailable};
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 /// The keys of a binding that most clients need, in the order of a connection dialog.
 const MAIN_KEYS: [&str; 6] = ["uri", "host", "port", "database", "username", "password"];
 
 pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page, Failure> {
-    let subject = Subject::load(&caller, Purpose::View, at).await?;
-    let class = Class::of(&subject.client, &subject.database).await?;
+    let loaded = LoadedDatabase::load(&caller, Purpose::View, at).await?;
+    let class = Class::of(&loaded.client, &loaded.database).await?;
     let manifest = &class.manifest;
-    let may_reveal = caller
-        .client(Purpose::Administer, &subject.at)
-        .await
-        .is_ok();
+    let may_reveal = caller.client(Purpose::Administer, &loaded.at).await.is_ok();
     let Address {
         namespace, name, ..
-    } = &subject.at;
+    } = &loaded.at;
     let secret = names::binding_secret(name);
     let content = html! {
         h2 { "Connection details" }
-        (details(endpoint(&subject, manifest).into_iter().chain([("Secret", secret.clone())])))
+        (details(endpoint(&loaded, manifest).into_iter().chain([("Secret", secret.clone())])))
         @if may_reveal { (reveal_button(&secret, "Show credentials")) }
         h2 { "Connect an application" }
         p { "Add this to the application's pod template. The mounted files receive new passwords and certificates." }
@@ -54,14 +51,14 @@ pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page
             (code("command", &format!("kubectl backlot connect {name} -n {namespace}")))
         }
         @if manifest.accounts.is_some() {
-            @match subject.list(|it: &DatabaseAccount| &it.spec.database_name).await {
+            @match loaded.list(|it: &DatabaseAccount| &it.spec.database_name).await {
                 Ok(all) => (accounts(&all, may_reveal)),
                 Err(failure) => (unavailable("Accounts", &failure)),
             }
-            (changes::buttons(&caller, &subject, changes::FOR_ACCOUNTS).await)
+            (changes::buttons(&caller, &loaded, changes::FOR_ACCOUNTS).await)
         }
     };
-    Ok(frame(&caller, &subject, "Connect", &content, &html! {}).await)
+    Ok(frame(&caller, &loaded, "Connect", &content, &html! {}).await)
 }
 
 /// Shows the content of the Database's binding Secret, or that of one of its accounts.
@@ -70,17 +67,17 @@ pub(crate) async fn reveal(
     Path(at): Path<Address>,
     Form(values): Form<FormValues>,
 ) -> Result<Page, Failure> {
-    let subject = Subject::load(&caller, Purpose::Administer, at).await?;
+    let loaded = LoadedDatabase::load(&caller, Purpose::Administer, at).await?;
     let name = values.get("secret");
-    if name != names::binding_secret(&subject.at.name) {
-        let accounts = subject
+    if name != names::binding_secret(&loaded.at.name) {
+        let accounts = loaded
             .list(|it: &DatabaseAccount| &it.spec.database_name)
             .await?;
         if !accounts.iter().any(|it| account_secret(it) == Some(name)) {
             return Err(Failure::not_found());
         }
     }
-    let api = Api::<Secret>::namespaced(subject.client.clone(), &subject.at.namespace);
+    let api = Api::<Secret>::namespaced(loaded.client.clone(), &loaded.at.namespace);
     let data = api.get(name).await?.data.unwrap_or_default();
     let mut entries: Vec<_> = (data.iter())
         .map(|(key, value)| (key.as_str(), String::from_utf8_lossy(&value.0).into_owned()))
@@ -92,18 +89,18 @@ pub(crate) async fn reveal(
             .unwrap_or(usize::MAX)
     });
     let content = html! {
-        p { a href={ (path(&subject.at)) "/connect" } { "Hide credentials" } }
+        p { a href={ (path(&loaded.at)) "/connect" } { "Hide credentials" } }
         (details(entries))
     };
     Ok(caller.page(&format!("Secret {name}"), &content))
 }
 
 /// Returns the connection details that are known without reading the binding Secret.
-fn endpoint(subject: &Subject, manifest: &Manifest) -> Vec<(&'static str, String)> {
-    let tls = subject.status.tls.as_ref();
+fn endpoint(loaded: &LoadedDatabase, manifest: &Manifest) -> Vec<(&'static str, String)> {
+    let tls = loaded.status.tls.as_ref();
     let is_encrypted = tls.is_some_and(|it| it.stage.directs_clients_to_tls());
     let binding = manifest.binding_with(is_encrypted);
-    let service = names::service(&subject.at.name);
+    let service = names::service(&loaded.at.name);
     let encryption = if is_encrypted {
         "Yes, with the CA in the Secret's key ca.crt"
     } else {
@@ -112,13 +109,13 @@ fn endpoint(subject: &Subject, manifest: &Manifest) -> Vec<(&'static str, String
     let all = [
         (
             "Host",
-            Some(format!("{service}.{}.svc", subject.at.namespace)),
+            Some(format!("{service}.{}.svc", loaded.at.namespace)),
         ),
         (
             "Port",
             manifest.port(&binding.port).map(|it| it.port.to_string()),
         ),
-        ("External address", subject.status.external_address.clone()),
+        ("External address", loaded.status.external_address.clone()),
         ("Database", binding.database),
         ("Username", binding.username),
         ("TLS", Some(encryption.to_owned())),

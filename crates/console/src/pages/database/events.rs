@@ -10,18 +10,18 @@ use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::layout::{Page, table, unavailable};
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 const MAX_ROWS: usize = 200;
 
 pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page, Failure> {
-    let subject = Subject::load(&caller, Purpose::View, at).await?;
-    let content = match events::list(&subject.client, &subject.database).await {
+    let loaded = LoadedDatabase::load(&caller, Purpose::View, at).await?;
+    let content = match events::list(&loaded.client, &loaded.database).await {
         Ok(all) => html! {
             (table("Events", events::COLUMNS, all.iter().rev().take(MAX_ROWS).map(events::row)))
             p.note { "Kubernetes deletes events after one hour by default." }
         },
         Err(error) => unavailable("Events", &error.into()),
     };
-    Ok(frame(&caller, &subject, "Events", &content, &html! {}).await)
+    Ok(frame(&caller, &loaded, "Events", &content, &html! {}).await)
 }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::caller::Caller;
 use crate::changes;
 use crate::html::layout::{Page, badge, live, path};
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 const TABS: [(&str, &str); 6] = [
     ("Overview", ""),
@@ -21,16 +21,16 @@ const REFRESH_SECONDS: u32 = 3;
 /// Renders the tab `current`. `updated` is refreshed periodically, and `fixed` is not.
 pub(super) async fn frame(
     caller: &Caller,
-    subject: &Subject,
+    loaded: &LoadedDatabase,
     current: &str,
     updated: &Markup,
     fixed: &Markup,
 ) -> Page {
-    let base = path(&subject.at);
+    let base = path(&loaded.at);
     let updated = html! {
         .summary {
-            (health(&subject.summary))
-            (changes::buttons(caller, subject, changes::TOOLBAR).await)
+            (health(&loaded.summary))
+            (changes::buttons(caller, loaded, changes::TOOLBAR).await)
         }
         nav.tabs aria-label="Database" {
             @for (name, suffix) in TABS {
@@ -40,7 +40,7 @@ pub(super) async fn frame(
         (updated)
     };
     let content = html! { (live(REFRESH_SECONDS, &updated)) (fixed) };
-    caller.page(&caller.name_of(&subject.at), &content)
+    caller.page(&caller.name_of(&loaded.at), &content)
 }
 
 pub(super) fn health(database: &FleetDatabase) -> Markup {

@@ -12,9 +12,9 @@ use super::frame::frame;
 use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::failure::Failure;
-use crate::html::fields::{Field, FormValues, Kind, plain};
+use crate::html::fields::{Field, FieldKind, FormValues, plain};
 use crate::html::layout::{Page, unavailable};
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 /// Number of lines to read, without and with a filter.
 const LINES: [i64; 2] = [200, 5000];
@@ -25,37 +25,41 @@ pub(crate) async fn show(
     Path(at): Path<Address>,
     Query(values): Query<FormValues>,
 ) -> Result<Page, Failure> {
-    let subject = Subject::load(&caller, Purpose::View, at).await?;
-    let names = subject.member_names();
-    let default = subject.status.leader.clone().or(names.first().cloned());
+    let loaded = LoadedDatabase::load(&caller, Purpose::View, at).await?;
+    let names = loaded.member_names();
+    let default = loaded.status.leader.clone().or(names.first().cloned());
     let member = values.given("member").or(default);
     let values = values.with("member", member);
     let fields = [
-        Field::new("member", "Member", Kind::Choice(names), ""),
-        Field::new("filter", "Lines that contain", Kind::Text, ""),
+        Field::new("member", "Member", FieldKind::Choice(names), ""),
+        Field::new("filter", "Lines that contain", FieldKind::Text, ""),
         Field::new(
             "previous",
             "Before the last container restart",
-            Kind::Flag,
+            FieldKind::Flag,
             "",
         ),
     ];
     let content = html! {
         form.row role="search" { @for it in fields { (it.show(&values)) } button { "Show" } }
-        @match read(&caller, &subject, &values).await {
+        @match read(&caller, &loaded, &values).await {
             Ok(text) if text.is_empty() => p { "There are no matching lines." },
             Ok(text) => .log tabindex="0" role="region" aria-label="Log" { pre { (text) } },
             Err(failure) => (unavailable("The log", &failure)),
         }
     };
-    Ok(frame(&caller, &subject, "Logs", &content, &html! {}).await)
+    Ok(frame(&caller, &loaded, "Logs", &content, &html! {}).await)
 }
 
-async fn read(caller: &Caller, subject: &Subject, values: &FormValues) -> Result<String, Failure> {
-    let client = caller.client(Purpose::Logs, &subject.at).await?;
+async fn read(
+    caller: &Caller,
+    loaded: &LoadedDatabase,
+    values: &FormValues,
+) -> Result<String, Failure> {
+    let client = caller.client(Purpose::Logs, &loaded.at).await?;
     let member = values.get("member");
     // A hub's client may be able to read the logs of other pods, which its user must not see.
-    let pods = members::list_pods(&client, &subject.database).await?;
+    let pods = members::list_pods(&client, &loaded.database).await?;
     let pod = pods.iter().find(|it| it.name_any() == member);
     let pod = pod.ok_or_else(|| Failure::bad_request(format!("member {member} has no pod")))?;
     let filter = values.get("filter").to_lowercase();

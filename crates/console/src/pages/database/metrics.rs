@@ -21,8 +21,8 @@ use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
 use crate::html::layout::Page;
+use crate::loaded_database::LoadedDatabase;
 use crate::prometheus::Series;
-use crate::subject::Subject;
 
 const CPU: &str = "backlot_member_cpu_seconds_total";
 const MEMORY: &str = "backlot_member_memory_working_set_bytes";
@@ -40,7 +40,7 @@ pub(crate) async fn show(
     Path(at): Path<Address>,
     Query(values): Query<FormValues>,
 ) -> Result<Page, Failure> {
-    let subject = Subject::load(&caller, Purpose::View, at).await?;
+    let loaded = LoadedDatabase::load(&caller, Purpose::View, at).await?;
     let (current, _) = period(&values);
     let charts = html! {
         link rel="stylesheet" href="/assets/uplot.css";
@@ -56,7 +56,7 @@ pub(crate) async fn show(
         p #source .note role="status" { "Graphs require JavaScript. The overview shows the current usage." }
         #charts {}
     };
-    Ok(frame(&caller, &subject, "Metrics", &html! {}, &charts).await)
+    Ok(frame(&caller, &loaded, "Metrics", &html! {}, &charts).await)
 }
 
 /// The response of [`data`].
@@ -82,14 +82,14 @@ pub(crate) async fn data(
     Path(at): Path<Address>,
     Query(values): Query<FormValues>,
 ) -> Result<Json<Graphs>, Failure> {
-    let subject = Subject::load(&caller, Purpose::View, at).await?;
-    let panels = panels(&subject).await;
+    let loaded = LoadedDatabase::load(&caller, Purpose::View, at).await?;
+    let panels = panels(&loaded).await;
     let (period, seconds) = period(&values);
     let mut obstacle = "No Prometheus server is configured.".to_owned();
     if let Some(prometheus) = &caller.console.prometheus {
         let queries = panels
             .iter()
-            .map(|it| prometheus.series(&subject.at, it, seconds));
+            .map(|it| prometheus.series(&loaded.at, it, seconds));
         obstacle = match try_join_all(queries).await {
             Ok(all) if all.iter().any(|it| !it.is_empty()) => {
                 let charts = panels.into_iter().zip(all);
@@ -105,11 +105,16 @@ pub(crate) async fn data(
             Err(failure) => format!("Prometheus cannot be queried: {}.", failure.message),
         };
     }
-    Ok(Json(live(&caller, &subject, panels, &obstacle).await))
+    Ok(Json(live(&caller, &loaded, panels, &obstacle).await))
 }
 
-async fn live(caller: &Caller, subject: &Subject, panels: Vec<Panel>, obstacle: &str) -> Graphs {
-    let inspected = subject.inspect(caller, members::Query::Metrics).await;
+async fn live(
+    caller: &Caller,
+    loaded: &LoadedDatabase,
+    panels: Vec<Panel>,
+    obstacle: &str,
+) -> Graphs {
+    let inspected = loaded.inspect(caller, members::Query::Metrics).await;
     let (_, inspections) = inspected.unwrap_or_default();
     let now = Timestamp::now().as_second();
     let chart = |mut panel: Panel| {
@@ -143,7 +148,7 @@ fn sample(inspection: &Inspection, metric: &str) -> Option<f64> {
     }
 }
 
-async fn panels(subject: &Subject) -> Vec<Panel> {
+async fn panels(loaded: &LoadedDatabase) -> Vec<Panel> {
     let common = [
         ("CPU cores", CPU, Unit::Number),
         ("Memory usage", MEMORY, Unit::Bytes),
@@ -156,7 +161,7 @@ async fn panels(subject: &Subject) -> Vec<Panel> {
         unit,
     });
     // The common graphs are still useful if the class is broken.
-    let class = Class::of(&subject.client, &subject.database).await.ok();
+    let class = Class::of(&loaded.client, &loaded.database).await.ok();
     let metrics = class.and_then(|it| it.manifest.metrics.clone());
     let of_engine = metrics.into_iter().flat_map(|it| it.panels).map(|mut it| {
         it.title += if it.rate { " per second" } else { "" };

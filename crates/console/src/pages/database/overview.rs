@@ -14,26 +14,26 @@ use crate::backend::Purpose;
 use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::layout::{Page, ago, badge, facts, live, table};
+use crate::loaded_database::LoadedDatabase;
 use crate::problems;
-use crate::subject::Subject;
 
 pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page, Failure> {
-    let subject = match Subject::load(&caller, Purpose::View, at.clone()).await {
+    let loaded = match LoadedDatabase::load(&caller, Purpose::View, at.clone()).await {
         Err(failure) if failure.code == StatusCode::SERVICE_UNAVAILABLE => {
             let known = caller.scope.last_known(&at).await?.ok_or(failure)?;
             let content = html! { (health(&known)) (key_facts(&known)) (conditions(&known)) };
             return Ok(caller.page(&caller.name_of(&at), &live(5, &content)));
         }
-        subject => subject?,
+        loaded => loaded?,
     };
     let (work, members, link) = tokio::join!(
-        work::show(&caller, &subject),
-        topology::members(&caller, &subject),
-        topology::link(&caller, &subject),
+        work::show(&caller, &loaded),
+        topology::members(&caller, &loaded),
+        topology::link(&caller, &loaded),
     );
-    let warnings = subject.status.warnings.iter();
+    let warnings = loaded.status.warnings.iter();
     let content = html! {
-        @for problem in problems::of(&subject.summary) {
+        @for problem in problems::of(&loaded.summary) {
             section.problem data-severity=(problem.kind.severity()) {
                 h2 { (badge(problem.kind.severity())) " " (problem.kind.title()) }
                 p { (problem.message) }
@@ -41,13 +41,13 @@ pub(crate) async fn show(caller: Caller, Path(at): Path<Address>) -> Result<Page
             }
         }
         @for it in warnings { p.note { "Warning from " (it.member) ": " (it.message) } }
-        (key_facts(&subject.summary))
+        (key_facts(&loaded.summary))
         (work)
         (members)
         (link)
-        (conditions(&subject.summary))
+        (conditions(&loaded.summary))
     };
-    Ok(frame(&caller, &subject, "Overview", &content, &html! {}).await)
+    Ok(frame(&caller, &loaded, "Overview", &content, &html! {}).await)
 }
 
 fn key_facts(database: &FleetDatabase) -> Markup {

@@ -13,15 +13,15 @@ use maud::{Markup, html};
 
 use crate::caller::Caller;
 use crate::html::layout::{badge, path, unavailable};
+use crate::loaded_database::LoadedDatabase;
 use crate::pages::links;
-use crate::subject::Subject;
 
-pub(super) async fn members(caller: &Caller, subject: &Subject) -> Markup {
-    let inspected = subject.inspect(caller, Query::Status).await;
+pub(super) async fn members(caller: &Caller, loaded: &LoadedDatabase) -> Markup {
+    let inspected = loaded.inspect(caller, Query::Status).await;
     let failure = inspected.as_ref().err().cloned();
     let (pods, inspections) = inspected.unwrap_or_default();
     let mut zones = BTreeMap::<_, Vec<_>>::new();
-    for member in members::of(&subject.database, &pods, &inspections) {
+    for member in members::of(&loaded.database, &pods, &inspections) {
         zones
             .entry(member.record.zone.clone())
             .or_default()
@@ -35,7 +35,7 @@ pub(super) async fn members(caller: &Caller, subject: &Subject) -> Markup {
                 @for (zone, members) in &zones {
                     .zone {
                         h3 { (zone.as_ref().map_or("No zone".to_owned(), |it| format!("Zone {it}"))) }
-                        @for it in members { (card(subject, it, failure.is_none())) }
+                        @for it in members { (card(loaded, it, failure.is_none())) }
                     }
                 }
             }
@@ -48,7 +48,7 @@ pub(super) async fn members(caller: &Caller, subject: &Subject) -> Markup {
     }
 }
 
-fn card(subject: &Subject, member: &Member<'_>, knows_pods: bool) -> Markup {
+fn card(loaded: &LoadedDatabase, member: &Member<'_>, knows_pods: bool) -> Markup {
     let (name, revision) = (&member.record.name, member.revision());
     let health = match member.pod {
         _ if !knows_pods => None,
@@ -65,7 +65,7 @@ fn card(subject: &Subject, member: &Member<'_>, knows_pods: bool) -> Markup {
     let memory =
         used.map(|it| format!("{} of {}", format_approximate(it), or_dash(limit.as_ref())));
     let change = member.group.changes.iter().find(|it| it.member == *name);
-    let has_components = subject.status.groups.len() > 1;
+    let has_components = loaded.status.groups.len() > 1;
     let details = [
         (
             "Component",
@@ -91,7 +91,7 @@ fn card(subject: &Subject, member: &Member<'_>, knows_pods: bool) -> Markup {
     html! {
         .card role="group" aria-label=(name) {
             p {
-                a href={ (path(&subject.at)) "/logs?member=" (name) } title="Logs" { (name) }
+                a href={ (path(&loaded.at)) "/logs?member=" (name) } title="Logs" { (name) }
                 " " (badge(member.role())) " " @if let Some(health) = health { (badge(health)) }
             }
             @if let Some(problem) = problem { p { (problem) } }
@@ -100,12 +100,12 @@ fn card(subject: &Subject, member: &Member<'_>, knows_pods: bool) -> Markup {
     }
 }
 
-pub(super) async fn link(caller: &Caller, subject: &Subject) -> Markup {
-    let Some(linked) = &subject.status.link else {
+pub(super) async fn link(caller: &Caller, loaded: &LoadedDatabase) -> Markup {
+    let Some(linked) = &loaded.status.link else {
         return html! {};
     };
-    let api = Api::<LocalDatabaseLink>::namespaced(subject.client.clone(), &subject.at.namespace);
-    let local = match api.get(&subject.at.name).await {
+    let api = Api::<LocalDatabaseLink>::namespaced(loaded.client.clone(), &loaded.at.namespace);
+    let local = match api.get(&loaded.at.name).await {
         Ok(local) => local,
         Err(error) => return unavailable(&format!("The link {}", linked.name), &error.into()),
     };
@@ -113,7 +113,7 @@ pub(super) async fn link(caller: &Caller, subject: &Subject) -> Markup {
     let lag = local.status.and_then(|it| it.lag);
     let lag = lag.map_or("not measured at this site".to_owned(), |it| it.to_string());
     let own =
-        html! { strong { (caller.name_of(&subject.at)) } small { (format!("{:?}", linked.role)) } };
+        html! { strong { (caller.name_of(&loaded.at)) } small { (format!("{:?}", linked.role)) } };
     let peer =
         html! { @if caller.is_hub() { (caller.link(&linked.peer)) } @else { (linked.peer) } };
     let receives = matches!(linked.role, LinkRole::Mirror | LinkRole::Seeding);

@@ -13,25 +13,25 @@ use crate::caller::Caller;
 use crate::changes;
 use crate::failure::Failure;
 use crate::html::layout::{named_table, path, unavailable};
-use crate::subject::Subject;
+use crate::loaded_database::LoadedDatabase;
 
 /// Number of finished operations to show.
 const MAX_FINISHED: usize = 5;
 
-pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
-    let status = &subject.status;
+pub(super) async fn show(caller: &Caller, loaded: &LoadedDatabase) -> Markup {
+    let status = &loaded.status;
     let condition = |kind| status.conditions.iter().find(|it| it.type_ == kind);
     let progressing = condition("Progressing").filter(|it| it.reason != Reason::Settled);
     let members = status.ready_members.zip(status.desired_members);
     let restore = condition("Restored").filter(|it| it.status != "True");
     let restore_progress = status.backup.as_ref().and_then(|it| it.restore_progress);
-    let all_operations = subject.operations().await;
+    let all_operations = loaded.operations().await;
     let is_restore = |it: &DatabaseOperation| it.spec.restore.is_some() && !it.is_over();
     let mut in_place_progress = None;
     if all_operations.iter().flatten().any(is_restore) {
         in_place_progress = Box::pin(restores::in_place_progress(
-            &subject.client,
-            &subject.database,
+            &loaded.client,
+            &loaded.database,
         ))
         .await;
     }
@@ -41,7 +41,7 @@ pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
                 h2 { "Pending plan" }
                 ul { @for it in &plan.changes { li { (it) } } }
                 @for it in &plan.blockers { p { strong { "Blocked: " } (it) } }
-                (changes::buttons(caller, subject, changes::FOR_PENDING_PLANS).await)
+                (changes::buttons(caller, loaded, changes::FOR_PENDING_PLANS).await)
             }
         } @else if let Some(progressing) = progressing {
             h2 { "Progress" }
@@ -62,10 +62,10 @@ pub(super) async fn show(caller: &Caller, subject: &Subject) -> Markup {
                 (bar("Import", import.progress))
                 @for it in &import.blockers { p { strong { "Blocked: " } (it) } }
                 @for it in &import.warnings { p { "Warning: " (it) } }
-                (changes::buttons(caller, subject, changes::FOR_IMPORTS).await)
+                (changes::buttons(caller, loaded, changes::FOR_IMPORTS).await)
             }
         }
-        (operations(subject, all_operations))
+        (operations(loaded, all_operations))
         (bar("Restore in place", in_place_progress))
     }
 }
@@ -87,7 +87,7 @@ pub(super) fn outcome(conditions: &[Condition]) -> (&'static str, &str) {
     }
 }
 
-fn operations(subject: &Subject, all: Result<Vec<DatabaseOperation>, Failure>) -> Markup {
+fn operations(loaded: &LoadedDatabase, all: Result<Vec<DatabaseOperation>, Failure>) -> Markup {
     let all = match all {
         Ok(all) if all.is_empty() => return html! {},
         Ok(all) => all,
@@ -100,7 +100,7 @@ fn operations(subject: &Subject, all: Result<Vec<DatabaseOperation>, Failure>) -
         .map(|it| {
             let (state, message) = outcome(it.status.as_ref().map_or(&[], |it| &it.conditions));
             let can_cancel = !it.is_over() && !it.spec.cancel && it.spec.restore.is_none();
-            let cancel = format!("{}/cancel?operation={}", path(&subject.at), it.name_any());
+            let cancel = format!("{}/cancel?operation={}", path(&loaded.at), it.name_any());
             let cells = [
                 html! { (state) },
                 html! { (age(it.creation_timestamp().as_ref(), Timestamp::now())) },

@@ -19,7 +19,7 @@ use crate::caller::Caller;
 use crate::failure::Failure;
 
 /// A Database, as just read from its cluster.
-pub struct Subject {
+pub struct LoadedDatabase {
     pub at: Address,
     pub client: Client,
     pub database: Box<Database>,
@@ -29,7 +29,7 @@ pub struct Subject {
     pub summary: Box<FleetDatabase>,
 }
 
-impl Subject {
+impl LoadedDatabase {
     pub async fn load(caller: &Caller, purpose: Purpose, at: Address) -> Result<Self, Failure> {
         let client = caller.client(purpose, &at).await?;
         let api = Api::<Database>::namespaced(client.clone(), &at.namespace);
