@@ -130,8 +130,8 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
             Reason::AdoptionForbidden,
             format!(
                 "volumes and Secret {secret_name} of an earlier Database {name} still exist. \
-                 Choose another name, or remove the annotation {} to adopt them",
-                labels::FORBID_ADOPTION
+                 Delete this Database, which the hub created. To adopt the data, then apply your \
+                 own manifest at the site"
             ),
         ));
     }
