@@ -47,7 +47,7 @@ pub struct Preview {
     /// Whether the edit needs approval regardless of the approval policy.
     #[serde(skip)]
     pub(crate) always_needs_approval: bool,
-    /// The field that requires a move to new volumes, and the reason why members cannot be moved.
+    /// The field that requires a move to new volumes, why members cannot be moved, and the remedy.
     #[serde(skip)]
     pub(crate) impossible: Option<String>,
 }
@@ -237,7 +237,9 @@ fn membership(
         } else {
             if let Some(blocker) = change::group_move_blocker(group) {
                 let field = field_path_of_move(group, &why);
-                (preview.impossible).get_or_insert(format!("{field}: {why} refused: {blocker}"));
+                let remedy = change::remedy_without_move(group, &why);
+                let message = format!("{field}: {why} refused: {blocker}. {remedy}");
+                preview.impossible.get_or_insert(message);
             }
             Action::Move
         };

@@ -172,11 +172,16 @@ async fn wrong_creation(world: &mut World, case: &mut Case, schema: &Value, name
 }
 
 /// Runs until the victim is ready and settled. Approves a plan that the revert needs, for example
-/// to shrink volumes that the wrong edit expanded.
+/// to shrink volumes that the wrong edit expanded. If they cannot shrink, sets the size that the
+/// refusal names.
 async fn recover(world: &mut World) {
     for _ in 0..MAX_STEPS {
         world.step().await;
-        if let Some(plan) = victim(world).status.and_then(|it| it.pending_plan) {
+        let (_, _, message) = world.condition(VICTIM, "Ready");
+        if let Some((_, size)) = message.split_once("Set the size to at least ") {
+            let keep = |it: &mut Database| it.spec.storage.size = Some(size.into());
+            world.server.edit(NAMESPACE, VICTIM, keep).unwrap();
+        } else if let Some(plan) = victim(world).status.and_then(|it| it.pending_plan) {
             let approve = |it: &mut Database| {
                 it.annotations_mut()
                     .insert(labels::APPROVED.to_owned(), plan.hash);

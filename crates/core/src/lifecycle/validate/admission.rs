@@ -78,8 +78,7 @@ pub(super) fn judge(
     };
     let moves = |step: &&Step| matches!(step.action, Action::Move | Action::MoveOrRestart);
     if let Some(problem) = &preview.impossible {
-        let message = format!("{problem}. Revert the change");
-        return Err(refuse(Reason::MoveRefused, message));
+        return Err(refuse(Reason::MoveRefused, problem));
     }
     let begins = release_line(&before.manifest.version) != release_line(&desired.manifest.version)
         && version::upgrade(snapshot).is_none();
