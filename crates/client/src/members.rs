@@ -20,7 +20,8 @@ use tokio::time::timeout;
 pub const CONTAINER: &str = "engine";
 /// Timeout for querying a member. A member on a failed node never responds.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(8);
-const MAX_CONCURRENT_INSPECTIONS: usize = 16;
+/// Maximum number of agents that [`inspect`] queries at a time.
+pub const MAX_CONCURRENT_INSPECTIONS: usize = 16;
 /// Maximum size of an agent's report. A tenant controls what its containers print.
 const MAX_REPORT_BYTES: u64 = 1 << 20;
 

@@ -89,10 +89,22 @@ impl Caller {
         Ok(self.reservation.limit(client))
     }
 
-    /// Queries the agents of `pods`, and omits those whose report exceeds the memory budget.
-    pub async fn inspect(&self, client: &Client, pods: &[Pod], query: Query) -> Inspections {
-        let admit = |chunk: &[u8]| self.reservation.add_decoded(chunk).is_ok();
-        members::inspect_within(client, pods, query, &admit).await
+    /// Queries the agents of `pods`. Fails with 429 if their reports exceed the memory budget.
+    pub async fn inspect(
+        &self,
+        client: &Client,
+        pods: &[Pod],
+        query: Query,
+    ) -> Result<Inspections, Failure> {
+        let connections = pods.len().min(members::MAX_CONCURRENT_INSPECTIONS);
+        self.reservation.add_websockets(connections)?;
+        let rejection = OnceLock::new();
+        let admit = |chunk: &[u8]| {
+            let added = self.reservation.add_decoded(chunk);
+            added.map_err(|it| rejection.set(it)).is_ok()
+        };
+        let all = members::inspect_within(client, pods, query, &admit).await;
+        rejection.into_inner().map_or(Ok(all), |it| Err(it.into()))
     }
 
     /// Returns the name of a Database as users know it: with its site only if there are several.

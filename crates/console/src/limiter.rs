@@ -46,7 +46,12 @@ impl RequestLimiter {
             .get(user)
             .and_then(Weak::upgrade)
             .unwrap_or_default();
-        if own + 1 + total >= MAX_TOTAL || Arc::strong_count(&permit) > self.max_per_user {
+        if own + 1 + total >= MAX_TOTAL {
+            let message = "too many requests and watches are open on this server. Close some of \
+                           those of your namespace's service accounts, or retry later";
+            return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
+        }
+        if Arc::strong_count(&permit) > self.max_per_user {
             let message = format!(
                 "too many requests and watches are open; the limit per user is {}",
                 self.max_per_user

@@ -88,7 +88,7 @@ impl LoadedDatabase {
     ) -> Result<(Vec<Pod>, Inspections), Failure> {
         let pods = members::list_pods(&self.client, &self.database).await?;
         let inspections = match caller.client(Purpose::Administer, &self.at).await {
-            Ok(client) => caller.inspect(&client, &pods, query).await,
+            Ok(client) => caller.inspect(&client, &pods, query).await?,
             Err(_) => Inspections::new(),
         };
         Ok((pods, inspections))

@@ -27,7 +27,7 @@ const COPIES: usize = 8;
 /// Size of the copies of a character that HTML escapes, such as `&quot;`.
 const BYTES_PER_ESCAPED: usize = 32;
 /// Size of the buffers of a WebSocket connection.
-const BYTES_PER_UPGRADE: usize = 256 << 10;
+const BYTES_PER_WEBSOCKET: usize = 256 << 10;
 /// Estimated size of a decoded JSON object or array, and of each of its further values.
 const BYTES_PER_OBJECT: usize = 512;
 const BYTES_PER_VALUE: usize = 64;
@@ -94,10 +94,6 @@ impl Reservation {
             let (client, reservation) = (client.clone(), Arc::clone(&reservation));
             async move {
                 let (head, body) = client.send(request).await?.into_parts();
-                if head.status == StatusCode::SWITCHING_PROTOCOLS {
-                    let grown = reservation.grow(BYTES_PER_UPGRADE);
-                    grown.map_err(|it| kube::Error::Service(it.into()))?;
-                }
                 let chunks = Body::new(body).into_data_stream().map(move |chunk| {
                     let chunk = chunk?;
                     reservation.add_decoded(&chunk)?;
@@ -116,6 +112,15 @@ impl Reservation {
     /// Fails if the tenant has used its share.
     pub fn add_decoded(&self, chunk: &[u8]) -> Result<(), Exhausted> {
         self.grow(decoded_size(chunk))
+    }
+
+    /// Reserves memory for `count` WebSocket connections, which [`Self::limit`] does not see.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the tenant has used its share.
+    pub fn add_websockets(&self, count: usize) -> Result<(), Exhausted> {
+        self.grow(count * BYTES_PER_WEBSOCKET)
     }
 
     /// Reserves only the size of `response`, until it has been sent. A browser can delay that.

@@ -64,7 +64,7 @@
   ready: {members: 3}
   edit: {storage: {size: "512Mi"}}
   expected:
-    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was created without leader elections, so its leader cannot switch over. Set the size to at least 1Gi'
+    - 'MoveRefused: spec.storage: volumes of 512Mi refused: this Database was created without leader elections, so its leader cannot switch over. Set the size back to 1Gi'
 - shape: agent
   ready: {members: 3}
   edit: {storage: {storageClassName: fast}}

@@ -184,7 +184,7 @@ impl Dialog<'_> {
             pods = members::list_pods(&client, &database)
                 .await
                 .unwrap_or_default();
-            inspections = self.caller.inspect(&client, &pods, Query::Status).await;
+            inspections = self.caller.inspect(&client, &pods, Query::Status).await?;
         }
         Ok(preview::plan(self.client, database, pods, inspections).await?)
     }

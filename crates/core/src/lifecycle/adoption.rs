@@ -129,9 +129,9 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
         return Err(refuse(
             Reason::AdoptionForbidden,
             format!(
-                "volumes and Secret {secret_name} of an earlier Database {name} still exist. \
-                 Delete this Database, which the hub created. To adopt the data, then apply your \
-                 own manifest at the site"
+                "Secret {secret_name} of an earlier Database {name} still exists. Delete this \
+                 Database, which the hub created. To use the name, apply your own manifest at the \
+                 site afterwards"
             ),
         ));
     }

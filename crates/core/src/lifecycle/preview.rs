@@ -135,7 +135,7 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Desired>, desired: &D
     let (groups, next) = groups(snapshot, desired);
     let mut restarts = vec![];
     for (group, next) in groups.iter().zip(next) {
-        let staying = membership(group, next, &mut preview);
+        let staying = membership(group, before, next, &mut preview);
         restarts.push((
             change::component_rank(group),
             disruptions(group, before, &staying),
@@ -196,6 +196,7 @@ fn triggered_risks(snapshot: &Snapshot, preview: &Preview) -> Vec<String> {
 /// steps do not affect.
 fn membership(
     group: &Group<'_>,
+    before: Option<&Desired>,
     mut next: GroupStatus,
     preview: &mut Preview,
 ) -> Vec<MemberRecord> {
@@ -237,7 +238,14 @@ fn membership(
         } else {
             if let Some(blocker) = change::group_move_blocker(group) {
                 let field = field_path_of_move(group, &why);
-                let remedy = change::remedy_without_move(group, &why);
+                let accepted = before.and_then(|it| component(it, &group.record.component));
+                let remedy = match (&why, accepted) {
+                    // The edit may itself be the revert of an expansion, so name the size.
+                    (Misplacement::Size(_), Some(it)) => {
+                        format!("Set the size back to {}", format_bytes(it.storage_bytes))
+                    }
+                    _ => "Revert the change".to_owned(),
+                };
                 let message = format!("{field}: {why} refused: {blocker}. {remedy}");
                 preview.impossible.get_or_insert(message);
             }

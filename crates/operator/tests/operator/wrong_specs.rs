@@ -5,6 +5,7 @@
 //! schema admits are counted.
 
 use backlot_api::{Database, labels};
+use backlot_core::model::quantity::bytes;
 use backlot_standard::manifest::Elections;
 use backlot_testkit::fuzz::{Case, seeds};
 use http::Method;
@@ -54,7 +55,7 @@ async fn wrong_specs_harm_no_other_database_and_can_be_reverted() {
         let elections = *case.one_of(&[Elections::Engine, Elections::Agent, Elections::None]);
         let mut world = World::with_database(elections, json!({"members": 1})).await;
         (world.replaces_pods, world.max_down) = (true, usize::MAX);
-        let valid = database(VICTIM, json!({"members": 3}));
+        let mut valid = database(VICTIM, json!({"members": 3}));
         world.server.create(&valid).unwrap();
         recover(&mut world).await;
         let uid = victim(&world).status.unwrap().cluster_uid.unwrap();
@@ -66,7 +67,7 @@ async fn wrong_specs_harm_no_other_database_and_can_be_reverted() {
             let is_refused = if case.number(0..5) == 0 {
                 wrong_creation(&mut world, &mut case, schema, &format!("new-{number}")).await
             } else {
-                wrong_edit(&mut world, &mut case, schema, &valid).await
+                wrong_edit(&mut world, &mut case, schema, &mut valid).await
             };
             (count, refused) = (count + 1, refused + u32::from(is_refused));
             assert_eq!(fingerprint(&world), neighbor, "the neighbor has changed");
@@ -103,8 +104,13 @@ fn fingerprint(world: &World) -> Value {
 }
 
 /// Makes a wrong edit, lets the operator work on it for a while, and reverts it. Returns whether
-/// the operator refused it.
-async fn wrong_edit(world: &mut World, case: &mut Case, schema: &Value, valid: &Database) -> bool {
+/// the operator refused it. Updates `valid` if the edit expanded volumes that cannot shrink.
+async fn wrong_edit(
+    world: &mut World,
+    case: &mut Case,
+    schema: &Value,
+    valid: &mut Database,
+) -> bool {
     let path = format!("/apis/backlot.dev/v1beta1/namespaces/{NAMESPACE}/databases/{VICTIM}");
     let generation = victim(world).metadata.generation;
     while victim(world).metadata.generation == generation {
@@ -120,10 +126,26 @@ async fn wrong_edit(world: &mut World, case: &mut Case, schema: &Value, valid: &
     }
     world.steps(*case.one_of(&[1, 1, 2, 6])).await;
     let is_refused = victim(world).is_spec_refused();
-    let revert = |it: &mut Database| it.spec = valid.spec.clone();
-    world.server.edit(NAMESPACE, VICTIM, revert).unwrap();
+    let edited = victim(world).spec;
+    set_spec(world, valid);
+    world.step().await;
+    let (_, _, message) = world.condition(VICTIM, "Ready");
+    if let Some((blocker, size)) = message.split_once(". Set the size back to ") {
+        assert!(blocker.contains("without leader elections"), "{message}");
+        let of_components = edited.components.iter().map(|it| &it.storage.size);
+        let mut requested = of_components.chain([&edited.storage.size]).flatten();
+        let size = size.into();
+        assert!(requested.any(|it| bytes(it) == bytes(&size)), "{message}");
+        valid.spec.storage.size = Some(size);
+        set_spec(world, valid);
+    }
     recover(world).await;
     is_refused
+}
+
+fn set_spec(world: &World, from: &Database) {
+    let edit = |it: &mut Database| it.spec = from.spec.clone();
+    world.server.edit(NAMESPACE, VICTIM, edit).unwrap();
 }
 
 /// Creates a Database with a wrong spec, and deletes it. Returns whether the operator refused it.
@@ -172,16 +194,11 @@ async fn wrong_creation(world: &mut World, case: &mut Case, schema: &Value, name
 }
 
 /// Runs until the victim is ready and settled. Approves a plan that the revert needs, for example
-/// to shrink volumes that the wrong edit expanded. If they cannot shrink, sets the size that the
-/// refusal names.
+/// to shrink volumes that the wrong edit expanded.
 async fn recover(world: &mut World) {
     for _ in 0..MAX_STEPS {
         world.step().await;
-        let (_, _, message) = world.condition(VICTIM, "Ready");
-        if let Some((_, size)) = message.split_once("Set the size to at least ") {
-            let keep = |it: &mut Database| it.spec.storage.size = Some(size.into());
-            world.server.edit(NAMESPACE, VICTIM, keep).unwrap();
-        } else if let Some(plan) = victim(world).status.and_then(|it| it.pending_plan) {
+        if let Some(plan) = victim(world).status.and_then(|it| it.pending_plan) {
             let approve = |it: &mut Database| {
                 it.annotations_mut()
                     .insert(labels::APPROVED.to_owned(), plan.hash);

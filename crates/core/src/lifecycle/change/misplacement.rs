@@ -55,7 +55,9 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
     let shrinks = (group.record.shrinks_volumes || group.component.shrinks_volumes)
         && group.desired.growth.is_none();
     // Reverting a requested size that the volume has not reached needs no move.
-    let is_larger = |claim: &&PersistentVolumeClaim| current_size(claim) > Some(size);
+    let is_larger = |claim: &&PersistentVolumeClaim| {
+        volumes::requested(claim).min(volumes::capacity(claim)) > Some(size)
+    };
     if shrinks && claims.iter().any(is_larger) {
         return Some(Misplacement::Size(size));
     }
@@ -68,22 +70,6 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
         return Some(Misplacement::Class(class.clone()));
     }
     node_misplacement(group, member)
-}
-
-/// Returns how to correct a spec that needs a move which is impossible.
-pub(crate) fn remedy_without_move(group: &Group<'_>, why: &Misplacement) -> String {
-    if !matches!(why, Misplacement::Size(_)) {
-        return "Revert the change".to_owned();
-    }
-    // The edit may itself be the revert of an expansion, so the message names the size.
-    let all = (group.record.members.iter()).flat_map(|member| claims(group, member));
-    let largest = all.filter_map(current_size).max().unwrap_or_default();
-    format!("Set the size to at least {}", format_bytes(largest))
-}
-
-/// Returns the size of a volume in bytes, without an expansion that has not taken place yet.
-fn current_size(claim: &PersistentVolumeClaim) -> Option<u64> {
-    volumes::requested(claim).min(volumes::capacity(claim))
 }
 
 /// Returns why a member must move to new volumes to satisfy the node selector. Unlike

@@ -30,7 +30,7 @@ use backlot_standard::operation::OperationReport;
 use crate::planning::cluster::Group;
 use crate::planning::plan::Plan;
 
-pub(crate) use misplacement::{Misplacement, misplacement, remedy_without_move};
+pub(crate) use misplacement::{Misplacement, misplacement};
 pub(crate) use moving::{group_move_blocker, move_blocker};
 pub(crate) use removal::in_leaving_order;
 pub(crate) use replacing::prove_loss;
