@@ -74,6 +74,9 @@ pub const CUT_BY: &str = "backlot.dev/cut-by";
 pub const APPROVED: &str = "backlot.dev/approved";
 /// Annotation of an automatically expanded claim: size of the file system when it was last full.
 pub const FULL_AT: &str = "backlot.dev/full-at";
+/// Annotation of a claim: `DATABASE-UID/BYTES/CLASS` as the operator requested it, before Kubernetes
+/// applied defaults.
+pub const CLAIM_REQUEST: &str = "backlot.dev/claim-request";
 /// Finalizer of a DatabaseAccount: blocks deletion until the engine has dropped the user.
 pub const DROP_USER: &str = "backlot.dev/drop-user";
 /// On a user-managed ConfigMap or Secret: with the value `true`, every Database in the namespace may

@@ -307,11 +307,12 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
         let Some(claim) = group.snapshot.objects.claim(&name) else {
             let shard = group.record.shard;
             let component = DesiredComponent {
-                storage_bytes: volumes::size(group, &volume)
-                    .max(volumes::replaced_size(group, &volume)),
+                storage_bytes: volumes::new_claim_size(group, &volume),
                 ..group.component.clone()
             };
             let mut claim = build::claim(group.desired, &component, member, shard, &volume, &name);
+            claim.body["metadata"]["annotations"][labels::CLAIM_REQUEST] =
+                json!(volumes::claim_request(group, &volume));
             let database = &group.snapshot.database;
             let will_bootstrap = !next.bootstrapped
                 && next.bootstrap_member.is_none()

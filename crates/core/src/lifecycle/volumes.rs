@@ -88,7 +88,7 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
 /// Returns the requested size, in bytes, of `volume` on the member that is being replaced, so that
 /// its replacement is at least as large. Returns 0 if no member is being replaced or shrinking was
 /// approved.
-pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
+fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
     let size = |change: &Change| {
         let claims = names::claims(&group.desired.manifest, &change.member);
         requested(group.snapshot.objects.claim(claims.get(volume)?)?)
@@ -97,6 +97,42 @@ pub(crate) fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
     replaced
         .filter(|_| !group.record.shrinks_volumes)
         .unwrap_or(0)
+}
+
+/// Returns the size in bytes that a new claim for `volume` requests.
+pub(crate) fn new_claim_size(group: &Group<'_>, volume: &str) -> u64 {
+    size(group, volume).max(replaced_size(group, volume))
+}
+
+/// Returns the annotation [`labels::CLAIM_REQUEST`] of a new claim for `volume`.
+pub(crate) fn claim_request(group: &Group<'_>, volume: &str) -> String {
+    let uid = group.snapshot.database.uid().unwrap_or_default();
+    let (bytes, class) = (new_claim_size(group, volume), requested_class(group));
+    format!("{uid}/{bytes}/{class}")
+}
+
+/// Returns the name of the StorageClass, or `-` for the default one. An empty name requests no class.
+fn requested_class<'a>(group: &'a Group<'_>) -> &'a str {
+    group.component.storage_class.as_deref().unwrap_or("-")
+}
+
+/// Whether a claim of `member` still waits for a volume of a class or of a larger size that the spec
+/// no longer requests. It may never get one, and an unbound claim is immutable.
+///
+/// Claims of an earlier Database object never qualify, because a restore of the namespace may be
+/// about to fill them.
+pub(crate) fn has_outdated_request(group: &Group<'_>, member: &MemberRecord) -> bool {
+    let is_outdated = |volume: &str, name: &str| {
+        let claim = group.snapshot.objects.claim(name)?;
+        let (uid, request) = annotation(claim, labels::CLAIM_REQUEST)?.split_once('/')?;
+        let (bytes, class) = request.split_once('/')?;
+        let differs = bytes.parse::<u64>().ok()? > new_claim_size(group, volume)
+            || class != requested_class(group);
+        let is_unbound = claim.spec.as_ref()?.volume_name.is_none();
+        Some(differs && is_unbound && group.snapshot.database.uid()? == uid)
+    };
+    let claims = names::claims(&group.desired.manifest, &member.name);
+    (claims.iter()).any(|(volume, name)| is_outdated(volume, name) == Some(true))
 }
 
 /// Requests the expansion of a claim and reports the storage driver's progress.

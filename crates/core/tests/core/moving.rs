@@ -1,6 +1,7 @@
 //! Member moves. The replacement joins first, one member moves at a time, and the replica count
 //! never drops.
 
+use backlot_api::labels::CLAIM_REQUEST;
 use kube::ResourceExt;
 use serde_json::json;
 
@@ -230,4 +231,49 @@ fn a_low_auto_grow_threshold_expands_volumes_without_a_warning() {
     for claim in &world.objects.claims {
         assert_eq!(json!(claim)["status"]["capacity"]["storage"], "2Gi");
     }
+}
+
+/// Returns a Database that is adding `orders-3`, whose claim has no volume yet.
+fn with_pending_claim(storage: &serde_json::Value) -> World {
+    let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
+    world.edit(json!({"members": 4, "storage": storage}));
+    for _ in 0..10 {
+        world.pass(crate::world::Fault::default());
+    }
+    assert!(world.objects.claim("orders-3").is_some());
+    world
+}
+
+/// Corrects the storage settings, and returns whether the pending member is kept.
+fn is_kept_after_correction(mut world: World) -> bool {
+    world.edit(json!({"storage": {"storageClassName": null, "size": "1Gi"}}));
+    for _ in 0..3 {
+        world.pass(crate::world::Fault::default());
+    }
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(world.names().len(), 4);
+    world.names().contains(&"orders-3".to_owned())
+}
+
+#[test]
+fn a_pending_member_is_replaced_when_its_class_is_unset_or_its_size_is_lowered() {
+    for wrong in [
+        json!({"storageClassName": "fsat"}),
+        json!({"storageClassName": ""}),
+        json!({"size": "900Ti"}),
+    ] {
+        let world = with_pending_claim(&wrong);
+        assert!(!is_kept_after_correction(world), "{wrong}");
+    }
+}
+
+#[test]
+fn a_pending_claim_that_an_earlier_database_object_created_is_kept() {
+    // A tool that restores a namespace is about to fill such a claim.
+    let mut world = with_pending_claim(&json!({"storageClassName": "fast"}));
+    for claim in &mut world.objects.claims {
+        let request = claim.annotations_mut().get_mut(CLAIM_REQUEST).unwrap();
+        request.insert_str(0, "earlier-");
+    }
+    assert!(is_kept_after_correction(world));
 }

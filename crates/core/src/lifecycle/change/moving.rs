@@ -103,14 +103,18 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             && claims(group, member)
                 .iter()
                 .all(|claim| volumes::capacity(claim).is_none());
-        if matches!(why, Some(Misplacement::Class(_)))
+        // Before the bootstrap, the pod of a dropped member is not removed. If its volume arrives
+        // after all, the pod can block the replacement.
+        let is_outdated = matches!(why, Some(Misplacement::Class(_)))
+            || group.record.bootstrapped && volumes::has_outdated_request(group, member);
+        if is_outdated
             && is_empty
             && next
                 .bootstrap_member
                 .as_ref()
                 .is_none_or(|it| it.member != member.name)
         {
-            // The member is waiting for a volume of the previous StorageClass and may never get
+            // The member is waiting for a volume of the previous class or size, and may never get
             // one.
             removal::mark(group, next, member);
         } else if let Some(order) = group.change(ChangeKind::Rebuild, &member.name)

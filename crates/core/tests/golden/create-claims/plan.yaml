@@ -22,6 +22,7 @@ objects:
     metadata:
       annotations:
         argocd.argoproj.io/sync-options: Prune=false,Delete=false
+        backlot.dev/claim-request: uid-database/1073741824/-
       labels:
         app.kubernetes.io/component: data
         app.kubernetes.io/managed-by: backlot
@@ -46,6 +47,7 @@ objects:
     metadata:
       annotations:
         argocd.argoproj.io/sync-options: Prune=false,Delete=false
+        backlot.dev/claim-request: uid-database/1073741824/-
       labels:
         app.kubernetes.io/component: data
         app.kubernetes.io/managed-by: backlot
@@ -70,6 +72,7 @@ objects:
     metadata:
       annotations:
         argocd.argoproj.io/sync-options: Prune=false,Delete=false
+        backlot.dev/claim-request: uid-database/1073741824/-
       labels:
         app.kubernetes.io/component: data
         app.kubernetes.io/managed-by: backlot
