@@ -28,6 +28,28 @@ async function apply(page, kind, name) {
   assert.ok(!await has(page, 'button', 'Apply this plan'), await page.getByRole('main').innerText());
 }
 
+// Checks that the plan on `page` shows its YAML but cannot be applied, even with a forged request.
+async function isDenied(page, name) {
+  await reads(page, /apiVersion: backlot.dev.*You cannot apply this change here: .*forbidden/s);
+  assert.ok(!await has(page, 'button', 'Apply this plan'), page.url());
+  const forged = await page.getByRole('form', {name: 'Plan'}).evaluate(async (form, name) => {
+    const body = new URLSearchParams([...new FormData(form), ['apply', 'yes'], ['confirm', name]]);
+    return (await fetch(location.href, {method: 'POST', body})).status;
+  }, name);
+  assert.equal(forged, 403, page.url());
+}
+
+// Opens the change that `page` shows as a user with the role `view`, who must be denied.
+async function isDeniedToViewer(page, name, completeForm = async () => {}) {
+  const viewer = await page.context().browser().newPage();
+  await viewer.goto(given.viewerSignIn);
+  const {pathname, search} = new URL(page.url());
+  await viewer.goto(new URL(pathname + search, given.viewerSignIn).href);
+  await completeForm(viewer);
+  await isDenied(viewer, name);
+  await viewer.close();
+}
+
 async function openCreation(page, name) {
   await press(page, 'link', 'New database');
   await fill(page, {Namespace: given.namespace, Name: name});
@@ -127,6 +149,14 @@ const journeys = {
     await waitsFor(page, /orders-restart-\S+\s+Complete/, 900);
     await waitsFor(page, isReady('orders'));
 
+    await press(page, 'link', 'Restart');
+    await apply(page, 'DatabaseOperation');
+    await press(page, 'link', 'Cancel');
+    await isDeniedToViewer(page, 'orders');
+    await apply(page, 'DatabaseOperation');
+    await waitsFor(page, /orders-restart-\S+\s+Failed\s+\S+\s+cancelled/);
+    await waitsFor(page, isReady('orders'));
+
     await press(page, 'link', 'Edit');
     await fill(page, {Storage: '3Gi'});
     await press(page, 'button', 'Show plan');
@@ -135,6 +165,7 @@ const journeys = {
     await apply(page, 'Database', 'orders');
     await waitsFor(page, /\/orders\s+Stopped\s/);
     await press(page, 'link', 'Start');
+    await isDeniedToViewer(page, 'orders');
     await apply(page, 'Database');
     await waitsFor(page, isReady('orders'), 600);
   },
@@ -188,11 +219,16 @@ const journeys = {
     await waitsFor(page, /Start the import/, 600);
     await inspect(page, 'import');
     await press(page, 'link', 'Start the import');
+    await isDeniedToViewer(page, 'imported');
     await apply(page, 'Database');
     await waitsFor(page, /Cut over/, 600);
     await press(page, 'link', 'Cut over');
-    await page.getByRole('radio', {name: 'Finish the cutover'}).check();
-    await press(page, 'button', 'Show plan');
+    const finish = async it => {
+      await it.getByRole('radio', {name: 'Finish the cutover'}).check();
+      await press(it, 'button', 'Show plan');
+    };
+    await isDeniedToViewer(page, 'imported', finish);
+    await finish(page);
     await apply(page, 'DatabaseOperation', 'imported');
     await waitsFor(page, /imported-cutover-\S+\s+Complete/, 600);
     await waitsFor(page, isReady('imported'));
@@ -217,6 +253,7 @@ const journeys = {
     if (await has(page, 'link', 'Review and approve')) {
       await inspect(page, 'pending-plan');
       await press(page, 'link', 'Review and approve');
+      await isDeniedToViewer(page, 'orders');
       await apply(page, 'Database', 'orders');
     }
     await waitsFor(page, new RegExp(`${isReady('orders').source}.*${isDone.source}`, 's'), 900);
@@ -255,13 +292,7 @@ const journeys = {
         await acknowledgeClientRestart(page);
         await press(page, 'button', 'Show plan');
       }
-      await reads(page, /apiVersion: backlot.dev.*You cannot apply this change here: .*forbidden/s);
-      assert.ok(!await has(page, 'button', 'Apply this plan'), change);
-      const forged = await page.getByRole('form', {name: 'Plan'}).evaluate(async form => {
-        const body = new URLSearchParams([...new FormData(form), ['apply', 'yes'], ['confirm', 'orders']]);
-        return (await fetch(location.href, {method: 'POST', body})).status;
-      });
-      assert.equal(forged, 403, change);
+      await isDenied(page, 'orders');
     }
     await inspect(page, 'denied');
     await openCreation(page, 'intruder');

@@ -25,6 +25,8 @@ pub struct Team {
     pub folder: TempDir,
     /// `backlot ui` for a user with the role `edit` in this namespace only.
     console: LocalConsole,
+    /// The same for a user with the role `view`.
+    viewer_console: LocalConsole,
 }
 
 impl Team {
@@ -56,19 +58,20 @@ impl Team {
             "--for=condition=Ready",
             "--timeout=3m",
         ])?;
+        let folder = TempDir::new()?;
         for role in ["edit", "view"] {
             let (cluster_role, account) = (
                 format!("--clusterrole={role}"),
                 format!("--serviceaccount={namespace}:{role}"),
             );
             kubectl.run(&["create", "rolebinding", role, &cluster_role, &account])?;
+            let mut kubeconfig = site.kubeconfig(json!({"token": site.token(namespace, role)?}))?;
+            kubeconfig["contexts"][0]["context"]["namespace"] = json!(namespace);
+            std::fs::write(folder.path().join(role), kubeconfig.to_string())?;
         }
-        let folder = TempDir::new()?;
-        let mut kubeconfig = site.kubeconfig(json!({"token": site.token(namespace, "edit")?}))?;
-        kubeconfig["contexts"][0]["context"]["namespace"] = json!(namespace);
-        std::fs::write(folder.path().join("kubeconfig"), kubeconfig.to_string())?;
         Ok(Self {
-            console: LocalConsole::start(&mut backlot(&folder)?)?,
+            console: LocalConsole::start(&mut backlot(&folder, "edit")?)?,
+            viewer_console: LocalConsole::start(&mut backlot(&folder, "view")?)?,
             orders: Database::new(kubectl, "orders", profile),
             fixture,
             site,
@@ -82,6 +85,7 @@ impl Team {
         let profile = &self.orders.profile;
         let mut given = json!({
             "journey": name, "console": self.console.origin(), "token": self.console.sign_in,
+            "viewerSignIn": self.viewer_console.sign_in,
             "namespace": self.fixture.kubectl.namespace, "class": self.class, "folder": self.folder.path(),
             "members": profile.members, "canSwitchOver": profile.can_switch_over(),
             "panels": profile.capabilities.panels.len(), "grant": profile.grants.as_ref().map(|it| &it[0]),
@@ -94,7 +98,7 @@ impl Team {
 
     /// Runs the CLI with space-separated arguments, as the user of the local console.
     pub fn backlot(&self, arguments: &str) -> Result<String> {
-        capture(backlot(&self.folder)?.args(arguments.split(' ')))
+        capture(backlot(&self.folder, "edit")?.args(arguments.split(' ')))
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -130,10 +134,9 @@ pub fn has_exactly(database: &Database, records: u32) -> Result<()> {
     Ok(())
 }
 
-fn backlot(folder: &TempDir) -> Result<Command> {
+/// Returns the CLI with the kubeconfig of the user who has `role`.
+fn backlot(folder: &TempDir, role: &str) -> Result<Command> {
     let mut command = Command::new(program("backlot")?);
-    command
-        .arg("--kubeconfig")
-        .arg(folder.path().join("kubeconfig"));
+    command.arg("--kubeconfig").arg(folder.path().join(role));
     Ok(command)
 }
