@@ -1,12 +1,11 @@
 //! The error type of console requests.
 
 use std::error::Error;
+use std::fmt;
 use std::iter::successors;
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-
-use crate::memory::Exhausted;
 
 /// An HTTP status code and a message for the user.
 #[derive(Clone, Debug)]
@@ -30,6 +29,27 @@ impl Failure {
 
     pub(crate) fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, "This page does not exist.")
+    }
+}
+
+/// A tenant has used its share of the memory budget.
+#[derive(Debug)]
+pub(crate) struct Exhausted;
+
+impl fmt::Display for Exhausted {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(
+            "the console has too little memory left for this request. Retry, and close other \
+             console pages if the error persists",
+        )
+    }
+}
+
+impl Error for Exhausted {}
+
+impl From<Exhausted> for Failure {
+    fn from(error: Exhausted) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
     }
 }
 

@@ -5,7 +5,6 @@
 //! dynamic threshold of Choudhury and Hahne (IEEE/ACM Transactions on Networking 6(2), 1998).
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,7 +15,7 @@ use http::{Request, StatusCode};
 use kube::Client;
 use tower::BoxError;
 
-use crate::failure::Failure;
+use crate::failure::{Exhausted, Failure};
 
 /// Bytes for all tenants together. The chart limits the console's pod to 512 MiB.
 const CAPACITY: usize = 384 << 20;
@@ -31,27 +30,6 @@ const BYTES_PER_WEBSOCKET: usize = 256 << 10;
 /// Estimated size of a decoded JSON object or array, and of each of its further values.
 const BYTES_PER_OBJECT: usize = 512;
 const BYTES_PER_VALUE: usize = 64;
-
-/// A tenant has used its share of the memory.
-#[derive(Debug)]
-pub struct Exhausted;
-
-impl fmt::Display for Exhausted {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(
-            "the console has too little memory left for this request. Retry, and close other \
-             console pages if the error persists",
-        )
-    }
-}
-
-impl std::error::Error for Exhausted {}
-
-impl From<Exhausted> for Failure {
-    fn from(error: Exhausted) -> Self {
-        Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
-    }
-}
 
 /// The reserved bytes of each tenant that has an open request.
 #[derive(Default)]
