@@ -18,6 +18,10 @@ use crate::config::{Values, changed};
 /// last working settings.
 const TRIES: u32 = 2;
 
+/// Number of interrupted starts that count as one failed start. An overloaded node is a likelier
+/// cause of a timeout than a setting, and a fallback lasts until someone requests a restart.
+const INTERRUPTIONS_PER_FAILURE: u32 = 5;
+
 /// Records which settings the engine accepted and rejected. Persisted on the volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -28,6 +32,8 @@ pub struct LastGood {
     live: Option<Good>,
     /// The settings with which the engine failed to start.
     failed: Option<Failed>,
+    /// Number of interrupted starts that have not been counted as a failure yet.
+    interruptions: u32,
     /// Digests of the user's files in this pod, by name.
     files: BTreeMap<String, String>,
 }
@@ -99,6 +105,14 @@ impl LastGood {
         }
     }
 
+    /// Records a start with the settings `used` during which a verb timed out or was cancelled.
+    pub fn record_interruption(&mut self, used: &Values, desired: &Values, message: String) {
+        self.interruptions = (self.interruptions + 1) % INTERRUPTIONS_PER_FAILURE;
+        if self.interruptions == 0 {
+            self.record_failure(used, desired, message);
+        }
+    }
+
     /// Records a successful engine start with the settings `used`, which come from `generation` of
     /// the operator's configuration.
     pub fn record_success(&mut self, used: &Values, generation: u64, desired: &Values) {
@@ -111,6 +125,7 @@ impl LastGood {
             Some(_) | None => self.failed = None,
         }
         self.live = None;
+        self.interruptions = 0;
         if self.good.as_ref().is_none_or(|good| good.settings != *used) {
             self.good = Some(Good {
                 settings: used.clone(),
@@ -183,8 +198,8 @@ mod tests {
 
     /// Runs a script and returns the record and the values used for the starts.
     ///
-    /// `+` is a successful start, `-` a failed start and `!` a retry request. A word sets the
-    /// desired value. With the prefix `=`, the running engine applies that value immediately.
+    /// `+` is a successful start, `-` a failed start, `?` an interrupted one and `!` a retry request.
+    /// A word sets the desired value. With the prefix `=`, the running engine applies that value immediately.
     fn run_script(script: &str) -> (LastGood, String) {
         let (mut record, mut desired, mut tried) = (LastGood::default(), values(""), String::new());
         for (generation, event) in script.split_whitespace().enumerate() {
@@ -192,6 +207,7 @@ mod tests {
             match event {
                 "+" => record.record_success(&used, origin, &desired),
                 "-" => record.record_failure(&used, &desired, format!("no {}", used["zone"])),
+                "?" => record.record_interruption(&used, &desired, String::new()),
                 "!" => record.clear_failure(),
                 value => {
                     desired = values(value.trim_start_matches('='));
@@ -213,6 +229,8 @@ mod tests {
         let cases = [
             ("no known good settings", "a - - - -", "aaaa"),
             ("one failure proves nothing", "a + b - +", "abb"),
+            ("timeouts prove little", "a + b ? ? ? ? ? ? ? ? ? +", "ab"),
+            ("always times out", "a + b ? ? ? ? ? ? ? ? ? ? +", "aa"),
             ("refused", "a + b - - + + +", "abbaaa"),
             ("both fail: alternate", "a + b - - - - - - +", "abbaabba"),
             (

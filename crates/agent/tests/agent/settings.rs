@@ -130,6 +130,30 @@ fn a_setting_rejected_by_any_verb_does_not_keep_the_member_down() {
 }
 
 #[test]
+fn timeouts_on_an_overloaded_node_do_not_reject_a_setting() {
+    for verb in ["render", "post-start"] {
+        let mut member = TestMember::new(&["render", "prepare", "found", "health", "post-start"]);
+        member.edit_manifest(
+            "verbs:",
+            &format!("verbs:\n  {verb}: {{timeoutSeconds: 2}}"),
+        );
+        member.bootstrap();
+        member.send_view(&with_config(3, &[("cache", "2Mi")]));
+        member.wait("a restart is pending", || {
+            member.status().config.pending_restart == ["cache"]
+        });
+        let hang_twice = "for n in 1 2; do if mkdir $DB_ROOT/hang-$n; then sleep 60; fi; done";
+        member.behave(verb, hang_twice);
+        let config = restart(&member, "restart-1").config;
+        assert!(member.path("hang-2").exists());
+        assert!(
+            config.refused.is_none() && config.applied.contains_key("cache"),
+            "{config:?}"
+        );
+    }
+}
+
+#[test]
 fn reverting_a_setting_undoes_a_failed_reconfigure() {
     let mut member = TestMember::new(&["render", "prepare", "found", "health", "reconfigure"]);
     member.behave(

@@ -211,10 +211,9 @@ impl Runtime {
         if let Err(error) = &started
             && !self.state.borrow().terminating
         {
-            self.update_last_good(|last_good, desired| {
-                last_good.record_failure(&settings, desired, error.to_string());
-            })
-            .await;
+            let is_interrupted = matches!(error, StartError::Call(it) if it.is_interruption());
+            self.record_failed_start(&settings, error.to_string(), is_interrupted)
+                .await;
         }
         self.update(|state| {
             state.engine.preparing = false;
@@ -304,6 +303,7 @@ impl Runtime {
         let starts = self.state.borrow().session.starts;
         let mut exit = Exit::Done;
         let mut error = String::new();
+        let mut is_interrupted = false;
         if image.has(Verb::PostStart) {
             let attempt = self.state.borrow().failures + 1;
             let call = Call::own(
@@ -315,6 +315,7 @@ impl Runtime {
             let outcome = self.call(&call).await;
             exit = outcome.exit;
             error = outcome.message();
+            is_interrupted = outcome.error().is_interruption();
         }
         let waits = {
             let state = self.state.borrow();
@@ -350,10 +351,8 @@ impl Runtime {
             }
             Exit::Invalid | Exit::Unsupported | Exit::Unsafe | Exit::Failed | Exit::Unknown => {
                 let settings = self.state.borrow().session.sent_settings.clone();
-                self.update_last_good(|last_good, desired| {
-                    last_good.record_failure(&settings, desired, error.clone());
-                })
-                .await;
+                self.record_failed_start(&settings, error.clone(), is_interrupted)
+                    .await;
                 self.repeat_post_start(&error);
                 self.update(|state| {
                     let (next, _) = state.settings(&self.member.id, &image.manifest);
@@ -363,6 +362,17 @@ impl Runtime {
                 });
             }
         }
+    }
+
+    async fn record_failed_start(&self, used: &Values, message: String, is_interrupted: bool) {
+        self.update_last_good(|last_good, desired| {
+            if is_interrupted {
+                last_good.record_interruption(used, desired, message);
+            } else {
+                last_good.record_failure(used, desired, message);
+            }
+        })
+        .await;
     }
 
     fn repeat_post_start(&self, error: &str) {

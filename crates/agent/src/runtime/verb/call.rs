@@ -243,7 +243,7 @@ impl Runtime {
         if !in_time {
             return Outcome::failed(
                 Exit::Unknown,
-                "CallLost",
+                super::directory::CALL_LOST,
                 "the processes of the image's command could not be killed",
             );
         }

@@ -52,6 +52,14 @@ pub enum CallError {
     InvalidOutput(serde_json::Error),
 }
 
+impl CallError {
+    /// Whether the call ended before the verb could accept or reject its request.
+    pub fn is_interruption(&self) -> bool {
+        let codes = [CALL_LOST, CANCELLED, DEADLINE_EXCEEDED];
+        matches!(self, Self::Failed { code, .. } if codes.contains(&code.as_str()))
+    }
+}
+
 /// How a call of an image verb ended.
 #[derive(Debug)]
 pub struct Outcome {
@@ -125,6 +133,8 @@ impl Outcome {
 
 /// Error code of a cancelled call.
 const CANCELLED: &str = "Cancelled";
+pub(super) const CALL_LOST: &str = "CallLost";
+const DEADLINE_EXCEEDED: &str = "DeadlineExceeded";
 
 /// Truncates a message from an image to [`MESSAGE_BYTES`].
 pub fn shorten(mut text: String) -> String {
@@ -240,7 +250,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
     let Some(end) = end else {
         return Outcome::failed(
             Exit::Unknown,
-            "CallLost",
+            CALL_LOST,
             format!("the process that ran the image's {verb} command was killed"),
         );
     };
@@ -268,7 +278,7 @@ fn read_outcome(verb: Verb, timeout: u32, end: Option<CallEnd>, result_file: &Pa
                 "the image's command timed out: {verb} was killed after {timeout} s{detail}, \
                  along with its child processes"
             );
-            return Outcome::failed(Exit::Unknown, "DeadlineExceeded", message);
+            return Outcome::failed(Exit::Unknown, DEADLINE_EXCEEDED, message);
         }
         Some(Killed::Cancelled) => {
             return Outcome::failed(
