@@ -34,7 +34,7 @@ pub struct PlanBlocked;
 impl std::fmt::Display for PlanBlocked {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
-            .write_str("the planned change to the Database is waiting for approval or for a backup. For details, run: kubectl backlot status NAME")
+            .write_str("the change is waiting for approval or for a backup. The command `kubectl backlot status` shows the details")
     }
 }
 
@@ -44,7 +44,7 @@ impl std::error::Error for PlanBlocked {}
 #[derive(Args)]
 pub struct ClusterOptions {
     /// Stop waiting after this long, e.g. 90s or 10m, and exit with code 3. The requested change
-    /// continues in the cluster.
+    /// continues in the cluster. Without this flag, the command waits indefinitely.
     #[arg(long, global = true)]
     timeout: Option<jiff::SignedDuration>,
     #[command(flatten)]
@@ -91,7 +91,10 @@ impl ClusterOptions {
             runtime.map(|it| it.block_on(async { tokio::time::timeout(timeout, all).await }));
         match done.unwrap_or_else(|error| Ok(Err(error.into()))) {
             Ok(Ok(())) => ExitCode::SUCCESS,
-            Ok(Err(error)) if error.is::<PlanBlocked>() => ExitCode::from(EXIT_PLAN_BLOCKED),
+            Ok(Err(error)) if error.is::<PlanBlocked>() => {
+                eprintln!("{error}");
+                ExitCode::from(EXIT_PLAN_BLOCKED)
+            }
             Ok(Err(error)) => {
                 match error.downcast_ref() {
                     Some(kube::Error::Api(status)) => eprintln!("error: {}", status.message),

@@ -1,5 +1,9 @@
 //! `backlot`: the command-line client, also installed as the plugin `kubectl-backlot`.
 
+// First, because its macros apply only to the modules that follow.
+#[macro_use]
+mod terminal;
+
 mod adopt;
 mod backups;
 mod cluster;
@@ -48,7 +52,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Open the console in a browser, with your own credentials. Nothing needs to be installed.
+    /// Open the console in a browser, with your own credentials. It runs on this machine.
     Ui(ui::Arguments),
     /// Create a Database from a size preset, with backups if a BackupStore is available.
     Create(create::Arguments),
@@ -71,7 +75,7 @@ enum Command {
     /// Manage Databases, rollouts and replication links across clusters. Run it against the hub
     /// cluster.
     Fleet(fleet::Arguments),
-    /// Print a Grafana dashboard for all Databases of one database type.
+    /// Print a Grafana dashboard for all Databases of one engine.
     Dashboard(explain::Class),
     /// Wait until a Database matches its spec: ready with no change in progress, or stopped.
     Wait(DatabaseRef),

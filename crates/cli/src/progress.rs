@@ -36,6 +36,6 @@ impl ProgressPrinter {
         });
         bar.set_length(total.max(done));
         bar.set_position(done);
-        bar.set_message(line);
+        bar.set_message(crate::terminal::escape(&line));
     }
 }

@@ -3,8 +3,7 @@
 //! It removes known secret values, the values of keys that suggest a credential, and the passwords
 //! in common syntaxes. It cannot recognize application data.
 
-use std::cmp::Reverse;
-
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use regex::Regex;
 use serde_json::Value;
 
@@ -12,6 +11,14 @@ const REDACTED: &str = "REDACTED";
 /// Words that mark a key or a setting as a credential.
 const SENSITIVE: &str = "pass(?:word|wd|phrase)|[._-]pass|pwd|requirepass|secret(?:[._-]?(?:access)?[._-]?key)?|token|credentials?|\
                          (?:access|account|api|private|encryption)[._-]?key|masterauth|jaas[._-]config";
+/// Further words that mark an engine setting as a credential, wherever they are in its name.
+const SENSITIVE_SETTING: &str = "pass|pwd|secret|token|credential|key$|salt|pepper";
+/// All but the unreserved characters of RFC 3986, section 2.3.
+const URL_RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 /// Shorter values of Secrets are names and ports, which appear everywhere.
 const MIN_SECRET_LENGTH: usize = 8;
 
@@ -20,6 +27,7 @@ pub struct Redactor {
     /// Longest first, because one value can contain another.
     known: Vec<String>,
     sensitive_key: Regex,
+    sensitive_setting: Regex,
     /// Patterns whose first group is kept, and whose remainder is a credential.
     patterns: Vec<Regex>,
 }
@@ -30,9 +38,11 @@ impl Redactor {
     /// # Errors
     ///
     /// Fails if a built-in pattern is invalid.
-    pub fn new(mut known: Vec<String>) -> Result<Self, regex::Error> {
+    pub fn new(known: &[String]) -> Result<Self, regex::Error> {
+        let mut known: Vec<_> = known.iter().flat_map(|it| spellings(it)).collect();
         known.retain(|it| it.len() >= MIN_SECRET_LENGTH);
-        known.sort_by_key(|it| Reverse(it.len()));
+        known.sort_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
+        known.dedup();
         // Whether a backslash escapes a quote depends on the engine, so a match continues to the
         // next separator, and never past the end of its line.
         let quoted = [
@@ -45,15 +55,18 @@ impl Redactor {
         .join("|");
         let patterns = [
             r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----).*?(?:-----END [A-Z ]*-----|$)".to_owned(),
-            r#"(://[^\s/:@"]*:)[^\s/"]+(?<end>@)"#.to_owned(),
+            r#"(://[^\s/:@"]*:)[^\s"]+(?<end>@)"#.to_owned(),
             r"(?i)(authorization\W{1,5}(?:basic|bearer) )[\w+/=.~-]+".to_owned(),
             format!(r#"(?i)((?:{SENSITIVE})\\?["']? *[=:] *)(?:{quoted}|[^\s"]+)"#),
-            format!(r"(?i)((?:password|identified(?: with \S+)? (?:by|as)) +)(?:{quoted})"),
+            format!(
+                r"(?i)((?:password|identified(?: with \S+)? (?:by|as))(?:\s|\\[nrt])+)(?:{quoted})"
+            ),
             format!(r#"(?i)((?:requirepass|masterauth) +)(?:{quoted}|[^\s"]+)"#),
         ];
         Ok(Self {
             known,
             sensitive_key: Regex::new(&format!("(?i)(?:{SENSITIVE})$"))?,
+            sensitive_setting: sensitive_setting()?,
             patterns: patterns
                 .iter()
                 .map(|it| Regex::new(it))
@@ -74,11 +87,7 @@ impl Redactor {
 
     /// Removes credentials from a Kubernetes object, and the metadata that repeats its content.
     pub fn object(&self, value: &mut Value) {
-        const OMITTED: [&str; 3] = [
-            "managedFields",
-            "kubectl.kubernetes.io/last-applied-configuration",
-            "maskStatements",
-        ];
+        const OMITTED: [&str; 2] = ["managedFields", "maskStatements"];
         match value {
             Value::String(text) => *text = self.text(text),
             Value::Array(items) => items.iter_mut().for_each(|it| self.object(it)),
@@ -93,6 +102,15 @@ impl Redactor {
                     if is_sensitive && (it.is_string() || it.is_number()) {
                         *it = REDACTED.into();
                     } else {
+                        let is_secret = |name: &str| match key.as_str() {
+                            "annotations" => is_foreign_annotation(name),
+                            "config" => self.sensitive_setting.is_match(name),
+                            _ => false,
+                        };
+                        let entries = it.as_object_mut().into_iter().flatten();
+                        for (_, secret) in entries.filter(|(name, _)| is_secret(name)) {
+                            *secret = REDACTED.into();
+                        }
                         self.object(it);
                     }
                 }
@@ -100,6 +118,56 @@ impl Redactor {
             _ => {}
         }
     }
+}
+
+fn sensitive_setting() -> Result<Regex, regex::Error> {
+    Regex::new(&format!("(?i){SENSITIVE}|{SENSITIVE_SETTING}"))
+}
+
+/// Deployment tools copy whole manifests into annotations.
+fn is_foreign_annotation(key: &str) -> bool {
+    let domain = key.split('/').next().unwrap_or_default();
+    let is_known = domain.ends_with("backlot.dev") || domain.ends_with("kubernetes.io");
+    !is_known || domain.starts_with("kubectl.")
+}
+
+/// Returns the forms in which a log can contain `secret`: whole or by line, and quoted for SQL, for
+/// JSON or for a URL.
+fn spellings(secret: &str) -> Vec<String> {
+    let in_json = |text: &String| {
+        let quoted = Value::from(text.as_str()).to_string();
+        quoted[1..quoted.len() - 1].to_owned()
+    };
+    let parts = secret.lines().map(str::trim).chain([secret]);
+    let mut all: Vec<_> = parts
+        .flat_map(|it| [it.to_owned(), it.replace('\'', "''")])
+        .collect();
+    // The agent writes an engine's JSON log line into its own.
+    let once: Vec<_> = all.iter().map(in_json).collect();
+    all.extend(once.iter().map(in_json));
+    all.extend(once);
+    let encoded = utf8_percent_encode(secret, URL_RESERVED).to_string();
+    all.extend([encoded.replace("%20", "+"), encoded]);
+    all
+}
+
+/// Returns the values of the engine settings in `object` whose names suggest a credential. Engines
+/// log a changed setting in their own words, so these values must be known to be found.
+///
+/// # Errors
+///
+/// Fails if a built-in pattern is invalid.
+pub fn sensitive_settings(object: &Value) -> Result<Vec<String>, regex::Error> {
+    let name = sensitive_setting()?;
+    let (mut found, mut pending) = (vec![], vec![object]);
+    while let Some(value) = pending.pop() {
+        let settings = value["config"].as_object().into_iter().flatten();
+        let sensitive = settings.filter(|(key, _)| name.is_match(key));
+        found.extend(sensitive.filter_map(|(_, it)| it.as_str().map(str::to_owned)));
+        pending.extend(value.as_array().into_iter().flatten());
+        pending.extend(value.as_object().into_iter().flat_map(|it| it.values()));
+    }
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -110,11 +178,23 @@ mod tests {
 
     #[test]
     fn credentials_are_removed_from_text() {
-        let redactor = Redactor::new(vec!["5432".into(), "canary-known".into()]).unwrap();
+        let known = [
+            "5432",
+            "canary-known",
+            r#"a "q\ canary"#,
+            "first line\nline canary",
+        ];
+        let redactor = Redactor::new(&known.map(str::to_owned)).unwrap();
         for line in [
             "login with canary-known failed",
             "acme://app:canary@db:5432/app",
             "acme://:can@ary@db",
+            "acme://app:can/ary@db/app",
+            r#"{"message":"SELECT 'a \"q\\ canary'"}"#,
+            "a%20%22q%5C%20canary",
+            "near line canary",
+            "PASSWORD\n'canary'",
+            r"PASSWORD\t'canary'",
             "host=db password=canary sslmode=require",
             "ALTER ROLE app PASSWORD 'a canary'",
             r#"{"password":"a canary"}"#,
@@ -147,12 +227,15 @@ mod tests {
     #[test]
     fn credentials_are_removed_from_objects_but_references_are_kept() {
         let mut object = json!({
-            "metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": "canary"}},
+            "metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": "canary", "kapp.k14s.io/original": "canary"}},
             "config": {"ldap.bind_password": "canary", "conninfo": "user=a password=canary", "cache": "1Gi"},
+            "components": [{"config": {"app.signing_key": "canary-key", "anon.salt": "canary"}}],
+            "message": "parameter changed to canary-key",
             "env": [{"name": "API_TOKEN", "value": "canary"}],
             "volumes": [{"secret": {"secretName": "orders-cluster"}}],
         });
-        Redactor::new(vec![]).unwrap().object(&mut object);
+        let settings = sensitive_settings(&object).unwrap();
+        Redactor::new(&settings).unwrap().object(&mut object);
         let text = object.to_string();
         assert!(
             !text.contains("canary") && text.contains("orders-cluster") && text.contains("1Gi"),

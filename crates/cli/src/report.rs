@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::cluster::DatabaseRef;
-use crate::redact::Redactor;
+use crate::redact::{Redactor, sensitive_settings};
 
 const LOG_LINES: i64 = 5000;
 const MAX_LOG_BYTES: i64 = 16 << 20;
@@ -62,8 +62,12 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
     let database = Box::new(target.get(&client).await?);
     let secrets = secret_values(&client, target).await;
     let knows_secrets = secrets.is_ok();
+    let known = [
+        secrets.unwrap_or_default(),
+        sensitive_settings(&json!(database))?,
+    ];
     let mut bundle = Bundle {
-        redactor: Redactor::new(secrets.unwrap_or_default())?,
+        redactor: Redactor::new(&known.concat())?,
         files: BTreeMap::new(),
         omissions: String::new(),
     };
@@ -112,7 +116,8 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))?;
     if !knows_secrets {
         eprintln!(
-            "warning: you cannot list Secrets, so passwords were recognized only by their context"
+            "warning: the archive may contain passwords. You cannot list Secrets, so only text that \
+             looks like a credential was redacted"
         );
     }
     println!(

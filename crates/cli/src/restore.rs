@@ -25,7 +25,8 @@ pub struct Arguments {
     /// Name of the new Database. It is sized and configured like the source, which is not changed.
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
-    /// Replace the data of the Database. Later writes remain only on the old volumes.
+    /// Replace the data of the Database. Writes after the recovery point remain only on the old
+    /// volumes.
     #[arg(long)]
     in_place: bool,
     /// The moment to restore, e.g. 2026-12-17T03:10:00Z. Defaults to the latest state.
@@ -93,7 +94,8 @@ async fn in_place(
         .as_ref()
         .is_some_and(|it| it.restore_needs_client_restart);
     eprintln!(
-        "WARNING: later writes to {name}, including those during the restore, remain only on the old volumes."
+        "WARNING: {name} loses all writes after the recovery point, including those during the \
+         restore. They remain only on the old volumes."
     );
     if needs_restart {
         eprintln!(
@@ -121,7 +123,7 @@ async fn in_place(
         .map_or_else(|| ask_for_name(name), Ok)?;
     ensure!(
         typed.trim() == name,
-        "the confirmation is not {name}; nothing was changed"
+        "the confirmation does not match the name {name}; nothing was changed"
     );
     let operation: DatabaseOperation = serde_json::from_value(manifest)?;
     if submission.no_wait {
