@@ -46,6 +46,7 @@ pub fn scope(scenario: &str) -> Scope {
         | "ipv6"
         | "operator_unavailable"
         | "operator_upgrade"
+        | "provisioning"
         | "sites_are_one_fleet"
         | "some_namespaces"
         | "tutorial" => Once,

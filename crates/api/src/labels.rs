@@ -47,7 +47,7 @@ pub const ROUTE_EPOCH: &str = "backlot.dev/route-epoch";
 pub const EXPOSED: &str = "backlot.dev/exposed";
 /// Finalizer of a Database that needs cleanup: deleting its volumes, archiving its last log segments
 /// or ending an import. Only `deletionPolicy` determines whether the volumes are deleted.
-pub const FINALIZER: &str = "backlot.dev/delete-volumes";
+pub const FINALIZER: &str = "backlot.dev/cleanup";
 /// On a pod that reads a database image's manifest: identifies that image.
 pub const INSPECTS: &str = "backlot.dev/inspects";
 /// On a pod: the operator image that it was created with.

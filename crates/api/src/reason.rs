@@ -305,6 +305,10 @@ pub enum Reason {
     VolumeLost,
     /// The claim of a member was deleted and will be removed with its pod.
     VolumeTerminating,
+    /// A claim that has no volume yet is being recreated with the current size and StorageClass.
+    ReplacingClaim,
+    /// An admission policy or a restore gave a claim another StorageClass than the spec names.
+    StorageClassOverridden,
     /// A volume is at least 80% full.
     VolumeNearlyFull,
     /// The storage driver is expanding volumes.

@@ -73,7 +73,7 @@
 - shape: agent
   edit: {storage: {size: "lots"}}
   expected:
-    - 'InvalidQuantity: spec.storage.size: `lots` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.storage.size: `lots` is not a valid quantity; use e.g. 512Mi or 2Gi'
 - shape: agent
   edit: {storage: {size: 0}}
   expected:
@@ -93,8 +93,8 @@
 - shape: agent
   edit: {resources: {limits: {cpu: "two", memory: "much"}}}
   expected:
-    - 'InvalidQuantity: spec.resources.limits.memory: `much` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
-    - 'InvalidQuantity: spec.resources.limits.cpu: `two` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi'
+    - 'InvalidQuantity: spec.resources.limits.memory: `much` is not a valid quantity; use e.g. 512Mi or 2Gi'
+    - 'InvalidQuantity: spec.resources.limits.cpu: `two` is not a valid quantity; use e.g. 500m or 2'
 - shape: agent
   ready: {members: 3}
   edit: {resources: {limits: {memory: "32Mi"}}}

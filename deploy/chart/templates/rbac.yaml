@@ -33,6 +33,10 @@ one of Backlot's labels. admission.yaml further restricts its writes. */ -}}
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, list, watch, create, patch, delete]
+# To check that a replacement pod fits before a member is stopped.
+- apiGroups: [""]
+  resources: [resourcequotas]
+  verbs: [list]
 # For spec.files.
 - apiGroups: [""]
   resources: [configmaps]

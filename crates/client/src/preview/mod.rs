@@ -98,6 +98,9 @@ pub async fn plan(
         .filter(|_| is_as_accepted && is_upgrading);
     let mut snapshot = observe(client, database, pods, inspections).await?;
     add_quotas(client, &mut snapshot).await?;
+    if report.is_new {
+        report.notes.extend(adoption_note(&snapshot.objects.claims));
+    }
     match validate::preview(&snapshot) {
         Ok(preview) => report.preview = preview,
         Err(refusals) => report.refused = refusals.into_iter().map(|it| it.message).collect(),
@@ -121,6 +124,21 @@ pub async fn plan(
         );
     }
     Ok(report)
+}
+
+/// Names the retained volumes that a new Database would take over. Former members' volumes stay unused.
+fn adoption_note(claims: &[Shared<PersistentVolumeClaim>]) -> Option<String> {
+    let current = claims
+        .iter()
+        .filter(|it| !it.annotations().contains_key(labels::LEFT));
+    let names: Vec<_> = current.map(kube::ResourceExt::name_any).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "The Database adopts the retained volume claims {}, with their data and passwords. For \
+             an empty database, choose another name.",
+            names.join(", ")
+        )
+    })
 }
 
 /// Warns if a member's data exceeds the requested volume size. This is only a warning, because a

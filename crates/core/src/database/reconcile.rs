@@ -155,6 +155,8 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     }
     plan.activities
         .extend(volumes::nearly_full(snapshot, &next));
+    plan.activities
+        .extend(groups.iter().find_map(volumes::overridden_class));
     let records: Vec<_> = groups.iter().map(|group| group.record.clone()).collect();
     adoption::record(snapshot, desired, &records, &mut plan);
     let published = groups

@@ -9,7 +9,7 @@ use backlot_api::database::{ChangeKind, DeletionPolicy, GroupStatus, MemberRecor
 use backlot_api::{Shared, labels};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::request::MemberState;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
 use kube::ResourceExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -306,13 +306,14 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
     for (volume, name) in names::claims(&group.desired.manifest, &member.name) {
         let Some(claim) = group.snapshot.objects.claim(&name) else {
             let shard = group.record.shard;
+            let request = volumes::new_request(group, &volume);
             let component = DesiredComponent {
-                storage_bytes: volumes::new_claim_size(group, &volume),
+                storage_bytes: request.bytes,
                 ..group.component.clone()
             };
             let mut claim = build::claim(group.desired, &component, member, shard, &volume, &name);
             claim.body["metadata"]["annotations"][labels::CLAIM_REQUEST] =
-                json!(volumes::claim_request(group, &volume));
+                json!(request.to_string());
             let database = &group.snapshot.database;
             let will_bootstrap = !next.bootstrapped
                 && next.bootstrap_member.is_none()
@@ -342,6 +343,11 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
                      create the Database under another name"
                 ),
             ));
+        } else if member.incarnation.is_none()
+            && volumes::has_outdated_request(group, &volume, claim)
+        {
+            may_run = false;
+            delete_outdated_claim(group, member, claim, plan);
         } else if claim.metadata.deletion_timestamp.is_some() {
             may_run &= group.snapshot.objects.pod(&member.name).is_some();
             plan.activities.push(stuck(
@@ -356,6 +362,38 @@ fn claims(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &m
         }
     }
     may_run
+}
+
+/// Deletes an unbound claim, so that it is created again from the current spec (ADR 83). The pod
+/// goes first, because a pod that is scheduled in between would block the claim's deletion.
+fn delete_outdated_claim(
+    group: &Group<'_>,
+    member: &MemberRecord,
+    claim: &PersistentVolumeClaim,
+    plan: &mut Plan,
+) {
+    let target = match group.snapshot.objects.pod(&member.name) {
+        None => {
+            (claim.metadata.deletion_timestamp.is_none()).then(|| Target::of(Kind::Claim, claim))
+        }
+        Some(pod) => {
+            let is_pending = !pods::has_node(pod) && pod.metadata.deletion_timestamp.is_none();
+            (is_pending && belongs_to(pod, &group.desired.cluster_uid))
+                .then(|| Target::of(Kind::Pod, pod))
+        }
+    };
+    let why = "the member's claim has no volume yet and no longer matches spec.storage";
+    // Several claims of a member share one pod.
+    let delete = target.map(|target| Write::Delete { target, why });
+    let delete = delete.filter(|it| !plan.writes.contains(it));
+    plan.writes.extend(delete);
+    plan.activities.push(working(
+        Reason::ReplacingClaim,
+        format!(
+            "replacing claim {}, which has no volume yet and no longer matches spec.storage",
+            claim.name_any()
+        ),
+    ));
 }
 
 fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut Plan) {

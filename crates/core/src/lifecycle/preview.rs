@@ -135,6 +135,9 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Desired>, desired: &D
     let (groups, next) = groups(snapshot, desired);
     let mut restarts = vec![];
     for (group, next) in groups.iter().zip(next) {
+        if preview.point_of_no_return.is_none() {
+            preview.point_of_no_return = permanent_expansion(group, before);
+        }
         let staying = membership(group, before, next, &mut preview);
         restarts.push((
             change::component_rank(group),
@@ -155,6 +158,18 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Desired>, desired: &D
         .filter(|_| preview.steps.iter().any(waits));
     preview.warnings = triggered_risks(snapshot, &preview);
     preview
+}
+
+/// Describes an expansion that cannot be reverted. Volumes shrink only by moving the members.
+fn permanent_expansion(group: &Group<'_>, before: Option<&Desired>) -> Option<String> {
+    let from = component(before?, &group.record.component)?.storage_bytes;
+    let to = group.component.storage_bytes;
+    let has_volumes = group.record.bootstrapped && !group.component.declared.stateless;
+    let blocker = change::group_move_blocker(group).filter(|_| has_volumes && to > from)?;
+    Some(format!(
+        "when the first volume has grown to {}. Volumes cannot shrink again, because {blocker}",
+        format_bytes(to)
+    ))
 }
 
 /// Returns the image's warnings from the status that apply to the planned change.
@@ -347,12 +362,17 @@ fn field_path_of_move(group: &Group<'_>, why: &Misplacement) -> String {
     }
 }
 
+/// Whether a group with this many `members` can elect another leader while its leader is down.
+pub fn can_elect_another(group: &GroupStatus, members: usize) -> bool {
+    let has_elections = group.leader.is_none() || group.lease_milliseconds.is_some();
+    // One of two members is not a majority.
+    has_elections && members > 2
+}
+
 fn step(group: &Group<'_>, action: Action, member: &MemberRecord, why: Vec<String>) -> Step {
     let (manifest, members) = (&group.desired.manifest, group.component.members);
     let leads = group.is_leader(&member.name);
-    let has_elections = group.record.leader.is_none() || group.record.lease_milliseconds.is_some();
-    // One of two members is not a majority.
-    let can_elect_another = has_elections && members > 2;
+    let can_elect_another = can_elect_another(&group.record, members as usize);
     let votes = group.desired.root(&group.record.component) == group.record.component;
     let is_needed = members == 1
         || (members == 2 && votes && manifest.membership.quorum)

@@ -26,6 +26,7 @@ use crate::planning::build::Kind;
 use crate::planning::cluster::Group;
 use crate::planning::desired::Desired;
 use crate::planning::plan::{Plan, Target, Write};
+use crate::records::claim_request::ClaimRequest;
 use crate::records::{bootstrap_record, origin};
 use crate::security::escrow;
 
@@ -67,7 +68,9 @@ pub(crate) fn size(group: &Group<'_>, volume: &str) -> u64 {
     };
     let needs = |member: &MemberRecord| {
         let claims = names::claims(&group.desired.manifest, &member.name);
-        let claim = group.snapshot.objects.claim(claims.get(volume)?)?;
+        let claim = group.snapshot.objects.claim(claims.get(volume)?);
+        // An unbound claim has not grown, and its size may be a mistake that the spec corrected.
+        let claim = claim.filter(|claim| !is_unbound(claim))?;
         let (requested_bytes, capacity_bytes) = (requested(claim)?, capacity(claim).unwrap_or(0));
         // A report from before the last expansion must not trigger another one.
         let handled_size =
@@ -99,40 +102,61 @@ fn replaced_size(group: &Group<'_>, volume: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Returns the size in bytes that a new claim for `volume` requests.
-pub(crate) fn new_claim_size(group: &Group<'_>, volume: &str) -> u64 {
-    size(group, volume).max(replaced_size(group, volume))
+/// Returns what a new claim for `volume` requests.
+pub(crate) fn new_request<'a>(group: &'a Group<'_>, volume: &str) -> ClaimRequest<'a> {
+    ClaimRequest {
+        database_uid: (group.snapshot.database.metadata.uid.as_deref()).unwrap_or_default(),
+        bytes: size(group, volume).max(replaced_size(group, volume)),
+        class: group.component.storage_class.as_deref(),
+    }
 }
 
-/// Returns the annotation [`labels::CLAIM_REQUEST`] of a new claim for `volume`.
-pub(crate) fn claim_request(group: &Group<'_>, volume: &str) -> String {
-    let uid = group.snapshot.database.uid().unwrap_or_default();
-    let (bytes, class) = (new_claim_size(group, volume), requested_class(group));
-    format!("{uid}/{bytes}/{class}")
+/// Whether a claim has no volume yet. Kubernetes rejects changes to the spec of such a claim.
+pub(crate) fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
+    (claim.spec.as_ref()).is_some_and(|spec| spec.volume_name.is_none())
 }
 
-/// Returns the name of the StorageClass, or `-` for the default one. An empty name requests no class.
-fn requested_class<'a>(group: &'a Group<'_>) -> &'a str {
-    group.component.storage_class.as_deref().unwrap_or("-")
-}
-
-/// Whether a claim of `member` still waits for a volume of a class or of a larger size that the spec
-/// no longer requests. It may never get one, and an unbound claim is immutable.
+/// Whether a claim still waits for a volume of a class or size that the spec no longer requests. It
+/// holds no data, cannot be edited, and may never get a volume.
 ///
-/// Claims of an earlier Database object never qualify, because a restore of the namespace may be
-/// about to fill them.
-pub(crate) fn has_outdated_request(group: &Group<'_>, member: &MemberRecord) -> bool {
-    let is_outdated = |volume: &str, name: &str| {
-        let claim = group.snapshot.objects.claim(name)?;
-        let (uid, request) = annotation(claim, labels::CLAIM_REQUEST)?.split_once('/')?;
-        let (bytes, class) = request.split_once('/')?;
-        let differs = bytes.parse::<u64>().ok()? > new_claim_size(group, volume)
-            || class != requested_class(group);
-        let is_unbound = claim.spec.as_ref()?.volume_name.is_none();
-        Some(differs && is_unbound && group.snapshot.database.uid()? == uid)
+/// A claim of an earlier Database object qualifies only if no bootstrap has ever begun. Otherwise a
+/// restore of the namespace may be about to fill it.
+pub(crate) fn has_outdated_request(
+    group: &Group<'_>,
+    volume: &str,
+    claim: &PersistentVolumeClaim,
+) -> bool {
+    let Some(recorded) = ClaimRequest::of(claim).filter(|_| is_unbound(claim)) else {
+        return false;
     };
-    let claims = names::claims(&group.desired.manifest, &member.name);
-    (claims.iter()).any(|(volume, name)| is_outdated(volume, name) == Some(true))
+    let current = new_request(group, volume);
+    let has_begun = |it: &GroupStatus| it.bootstrapped || it.bootstrap_member.is_some();
+    let may_have_data = has_begun(&group.record) || group.peers.iter().any(has_begun);
+    (recorded.database_uid == current.database_uid || !may_have_data)
+        && (recorded.bytes, recorded.class) != (current.bytes, current.class)
+}
+
+/// Returns a notice if a claim has another StorageClass than the operator requested.
+pub(crate) fn overridden_class(group: &Group<'_>) -> Option<Activity> {
+    let requested = group.component.storage_class.as_deref()?;
+    let members = group.record.members.iter();
+    let names =
+        members.flat_map(|it| names::claims(&group.desired.manifest, &it.name).into_values());
+    let mut claims = names.filter_map(|name| group.snapshot.objects.claim(&name));
+    claims.find_map(|claim| {
+        let actual = claim.spec.as_ref()?.storage_class_name.as_deref()?;
+        let is_overridden =
+            actual != requested && ClaimRequest::of(claim)?.class == Some(requested);
+        is_overridden.then(|| {
+            let message = format!(
+                "claim {} has StorageClass {actual} instead of {requested}, because an admission \
+                 policy or a restore changed it. Set storageClassName to {actual}, or run kubectl \
+                 backlot rebuild to request a new volume",
+                claim.name_any()
+            );
+            paused(Reason::StorageClassOverridden, message)
+        })
+    })
 }
 
 /// Requests the expansion of a claim and reports the storage driver's progress.
@@ -144,7 +168,7 @@ pub(crate) fn grow(
     plan: &mut Plan,
 ) {
     let desired = size(group, volume);
-    let Some(requested) = requested(claim) else {
+    let Some(requested) = requested(claim).filter(|_| !is_unbound(claim)) else {
         return;
     };
     let (name, capacity_bytes) = (claim.name_any(), capacity(claim));
@@ -187,6 +211,15 @@ pub(crate) fn grow(
                 ),
             ),
             None => working(Reason::VolumeExpanding, message),
+        });
+    } else if let Some(recorded) = ClaimRequest::of(claim).filter(|it| it.bytes < desired) {
+        let grown = ClaimRequest {
+            bytes: desired,
+            ..recorded
+        };
+        plan.writes.push(Write::Patch {
+            target: Target::of(Kind::Claim, claim),
+            patch: json!({"metadata": {"annotations": {labels::CLAIM_REQUEST: grown.to_string()}}}),
         });
     }
 }
@@ -315,11 +348,9 @@ pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> O
     }
     let claims = names::claims(&group.desired.manifest, member).into_values();
     let mut claims = claims.filter_map(|claim| group.snapshot.objects.claim(&claim));
-    let (name, spec) = claims.find_map(|claim| {
-        let spec = claim.spec.as_ref()?;
-        spec.volume_name.is_none().then(|| (claim.name_any(), spec))
-    })?;
-    Some(match &spec.storage_class_name {
+    let claim = claims.find(|claim| is_unbound(claim))?;
+    let name = claim.name_any();
+    Some(match &claim.spec.as_ref()?.storage_class_name {
         Some(class) => format!(
             ". Claim {name} has no volume yet. Check that StorageClass `{class}` exists and can \
              provision one. See kubectl describe pvc {name}"

@@ -305,6 +305,8 @@ pub enum PodUpdate {
     Resize,
     /// The pod is deleted, and a new one is scheduled.
     Replace,
+    /// Like `Replace`, but no other member serves until the new pod runs.
+    ReplaceOnlyMember,
 }
 
 /// The results of the read-only queries ([`Question`]s) to members and to Kubernetes.

@@ -50,10 +50,13 @@ pub fn routes(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
     if origin::is_closed(snapshot, &desired.manifest) {
         routes = routes.map(|(service, _)| (service, vec![]));
     }
+    // Kubernetes merges slices by Service name, so a slice for another owner's Service would take a
+    // share of its traffic.
+    let may_create =
+        |service: &str| !is_deleted && named(&snapshot.objects.services, service).is_some();
     let writes = routes
         .iter()
-        // A Database that is being deleted has its slices updated, but not created.
-        .filter(|(service, _)| !is_deleted || live(service).is_some())
+        .filter(|(service, _)| may_create(service) || live(service).is_some())
         .flat_map(|(service, endpoints)| {
             write(snapshot, desired, service, &route, endpoints, live(service))
         });

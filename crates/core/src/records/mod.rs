@@ -10,4 +10,5 @@ pub mod receipt;
 pub mod staging;
 
 pub(crate) mod bootstrap_record;
+pub(crate) mod claim_request;
 pub(crate) mod old_proxies;

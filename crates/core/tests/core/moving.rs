@@ -233,47 +233,138 @@ fn a_low_auto_grow_threshold_expands_volumes_without_a_warning() {
     }
 }
 
-/// Returns a Database that is adding `orders-3`, whose claim has no volume yet.
-fn with_pending_claim(storage: &serde_json::Value) -> World {
-    let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
-    world.edit(json!({"members": 4, "storage": storage}));
-    for _ in 0..10 {
-        world.pass(crate::world::Fault::default());
-    }
-    assert!(world.objects.claim("orders-3").is_some());
-    world
-}
-
-/// Corrects the storage settings, and returns whether the pending member is kept.
-fn is_kept_after_correction(mut world: World) -> bool {
-    world.edit(json!({"storage": {"storageClassName": null, "size": "1Gi"}}));
-    for _ in 0..3 {
-        world.pass(crate::world::Fault::default());
-    }
-    assert_eq!(world.settle().activities, []);
-    assert_eq!(world.names().len(), 4);
-    world.names().contains(&"orders-3".to_owned())
-}
-
-#[test]
-fn a_pending_member_is_replaced_when_its_class_is_unset_or_its_size_is_lowered() {
-    for wrong in [
-        json!({"storageClassName": "fsat"}),
+/// Storage settings for which the simulated driver provides no volume.
+fn unprovisionable_storage() -> [serde_json::Value; 5] {
+    [
+        json!({"storageClassName": "missing"}),
         json!({"storageClassName": ""}),
         json!({"size": "900Ti"}),
-    ] {
-        let world = with_pending_claim(&wrong);
-        assert!(!is_kept_after_correction(world), "{wrong}");
+        json!({"size": "2Mi"}),
+        json!({"size": "900Ti", "autoGrow": {"maxSize": "1000Ti", "increment": "1Gi"}}),
+    ]
+}
+
+fn wait_with_pending_claim(world: &mut World, member: &str) {
+    for _ in 0..10 {
+        world.step();
+    }
+    assert!(world.objects.claim(member).is_some() && world.volume_name(member).is_none());
+}
+
+fn correct_storage(world: &mut World) {
+    world.edit(json!({"storage": {"storageClassName": null, "size": "1Gi"}}));
+}
+
+#[test]
+fn a_new_database_starts_after_its_storage_is_corrected() {
+    for shape in SHAPES {
+        for wrong in unprovisionable_storage() {
+            let mut world = World::new(shape, json!({"members": 3, "storage": wrong}));
+            let first = shape.member(0);
+            wait_with_pending_claim(&mut world, &first);
+            let names = world.names();
+            correct_storage(&mut world);
+            world.clone().settle_with_crashes(1);
+            assert_eq!(world.settle().activities, [], "{shape:?} {wrong}");
+            assert_eq!(world.names(), names);
+            assert!(world.is_up(&first));
+        }
     }
 }
 
 #[test]
-fn a_pending_claim_that_an_earlier_database_object_created_is_kept() {
-    // A tool that restores a namespace is about to fill such a claim.
-    let mut world = with_pending_claim(&json!({"storageClassName": "fast"}));
+fn a_new_member_joins_after_the_storage_class_is_corrected() {
+    for class in ["missing", ""] {
+        let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
+        world.edit(json!({"members": 4, "storage": {"storageClassName": class}}));
+        wait_with_pending_claim(&mut world, "orders-3");
+        correct_storage(&mut world);
+        assert_eq!(world.settle().activities, []);
+        assert!(world.is_up("orders-3") && world.members().len() == 4);
+    }
+}
+
+#[test]
+fn a_new_member_joins_after_an_excessive_size_is_reverted() {
+    let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
+    world.driver = crate::world::Driver::Refuses;
+    world.edit(json!({"members": 4, "storage": {"size": "900Ti"}}));
+    wait_with_pending_claim(&mut world, "orders-3");
+    correct_storage(&mut world);
+    world.until("the member runs", |world| world.is_up("orders-3"));
+}
+
+#[test]
+fn a_database_that_is_recreated_with_corrected_storage_starts() {
+    for wrong in unprovisionable_storage() {
+        let mut world = World::new(Shape::Leaderless, json!({"members": 3, "storage": wrong}));
+        wait_with_pending_claim(&mut world, "orders-0");
+        world.recreate(json!({"members": 3, "storage": {"size": "1Gi"}}));
+        assert_eq!(world.settle().activities, [], "{wrong}");
+        assert!(world.is_up("orders-0"));
+    }
+}
+
+#[test]
+fn a_pending_claim_that_a_namespace_restore_may_fill_is_kept() {
+    let mut world = World::ready(Shape::Leaderless, json!({"members": 3}));
+    world.edit(json!({"members": 4, "storage": {"storageClassName": "missing"}}));
+    wait_with_pending_claim(&mut world, "orders-3");
     for claim in &mut world.objects.claims {
         let request = claim.annotations_mut().get_mut(CLAIM_REQUEST).unwrap();
         request.insert_str(0, "earlier-");
     }
-    assert!(is_kept_after_correction(world));
+    let uid = |world: &World| world.objects.claim("orders-3").unwrap().uid();
+    let before = uid(&world);
+    correct_storage(&mut world);
+    wait_with_pending_claim(&mut world, "orders-3");
+    assert_eq!(uid(&world), before);
+}
+
+#[test]
+fn a_storage_class_that_admission_overrides_is_kept_and_reported() {
+    let spec = json!({"members": 3, "storage": {"storageClassName": "fast"}});
+    let mut world = World::new(Shape::Quorum, spec);
+    world.claim_mutation = json!({"spec": {"storageClassName": "encrypted"}});
+    for (class, claims) in [("fast", 3), ("faster", 6)] {
+        world.edit(json!({"storage": {"storageClassName": class}}));
+        let reasons: Vec<_> = world
+            .settle()
+            .activities
+            .iter()
+            .map(|it| it.reason)
+            .collect();
+        assert_eq!(reasons, [backlot_api::Reason::StorageClassOverridden]);
+        assert_eq!(world.objects.claims.len(), claims);
+    }
+    world.edit(json!({"storage": {"storageClassName": "encrypted"}}));
+    assert_eq!(world.settle().activities, []);
+}
+
+#[test]
+fn shrinking_ends_although_admission_enforces_a_minimum_size() {
+    let mut world = World::ready(
+        Shape::Quorum,
+        json!({"members": 3, "storage": {"size": "1Gi"}}),
+    );
+    world.edit(json!({"storage": {"size": "4Gi"}}));
+    world.settle();
+    let before = world.names();
+    world.claim_mutation = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}});
+    world.edit(json!({"storage": {"size": "1Gi"}}));
+    world.step();
+    world.approve_pending();
+    assert_eq!(world.settle().activities, []);
+    assert!(are_all_new(&world, &before) && world.objects.claims.len() == 6);
+}
+
+#[test]
+fn the_plan_names_an_expansion_that_cannot_be_reverted() {
+    // Without elections, the leader cannot switch over to a replacement.
+    for (shape, is_permanent) in [(Shape::Agent, true), (Shape::Leaderless, false)] {
+        let mut world = World::ready(shape, json!({"members": 3}));
+        world.edit(json!({"storage": {"size": "2Gi"}}));
+        let point = world.preview().point_of_no_return;
+        assert_eq!(point.is_some(), is_permanent, "{shape:?}: {point:?}");
+    }
 }

@@ -361,3 +361,20 @@ fn an_ipv4_slice_uses_the_secondary_address_of_an_ipv6_pod() {
     };
     assert_eq!(slice.body["endpoints"][0]["addresses"], json!(["10.9.9.9"]));
 }
+
+#[test]
+fn no_slice_is_created_for_a_service_of_another_owner() {
+    let mut snapshot = World::ready(Shape::Elected, json!({"members": 3})).snapshot();
+    snapshot.objects.slices.clear();
+    assert_eq!(planned(&snapshot).len(), 2);
+    // The snapshot contains only the Database's own Services.
+    snapshot
+        .objects
+        .services
+        .retain(|it| it.name_any() != "orders");
+    let planned = planned(&snapshot);
+    assert!(
+        planned.len() == 1 && planned[0].starts_with("orders-ro "),
+        "{planned:?}"
+    );
+}

@@ -363,6 +363,27 @@ fn only_the_bootstrap_member_is_restored_from_a_compatible_snapshot() {
 }
 
 #[test]
+fn a_snapshot_restore_continues_after_the_storage_class_is_corrected() {
+    let mut source = with_snapshots();
+    ready(&mut source);
+    let name = &source.snapshots[0].metadata.name;
+    let from = json!({"storeName": "vault", "databaseName": "orders", "volumeSnapshotName": name});
+    let storage = json!({"size": "1Gi", "storageClassName": "missing"});
+    let mut copy = Fixture::new(json!({"members": 3, "storage": storage, "restoreFrom": from}));
+    copy.snapshots.clone_from(&source.snapshots);
+    run(&mut copy);
+    copy.world
+        .edit(json!({"storage": {"storageClassName": "fast"}}));
+    run(&mut copy);
+    let Some(Task::Restore(cluster, _)) = copy.task() else {
+        panic!("the restore does not start")
+    };
+    let claim = json!(copy.world.objects.claim(&cluster.members[0].name));
+    assert_eq!(claim["spec"]["dataSource"]["kind"], "VolumeSnapshot");
+    assert_eq!(claim["spec"]["storageClassName"], "fast");
+}
+
+#[test]
 fn store_is_probed_after_each_edit_and_until_it_is_available() {
     let fixture = Fixture::new(json!({"members": 1}));
     let (mut store, mut now, mut pod) = (fixture.stores[0].clone(), fixture.now, None::<Pod>);

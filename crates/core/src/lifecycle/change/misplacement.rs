@@ -11,6 +11,7 @@ use crate::model::snapshot::{Observed, Question};
 use crate::model::{names, pods};
 use crate::planning::cluster::Group;
 use crate::planning::volume_locality;
+use crate::records::claim_request::ClaimRequest;
 
 /// The reason why a member needs new volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,10 +40,7 @@ impl fmt::Display for Misplacement {
     }
 }
 
-pub(super) fn claims<'a>(
-    group: &Group<'a>,
-    member: &MemberRecord,
-) -> Vec<&'a PersistentVolumeClaim> {
+fn claims<'a>(group: &Group<'a>, member: &MemberRecord) -> Vec<&'a PersistentVolumeClaim> {
     let names = names::claims(&group.desired.manifest, &member.name).into_values();
     names
         .filter_map(|name| group.snapshot.objects.claim(&name))
@@ -57,15 +55,18 @@ pub(crate) fn misplacement(group: &Group<'_>, member: &MemberRecord) -> Option<M
     // Reverting a requested size that the volume has not reached needs no move.
     let is_larger = |claim: &&PersistentVolumeClaim| {
         volumes::requested(claim).min(volumes::capacity(claim)) > Some(size)
+            && ClaimRequest::of(claim).is_none_or(|it| it.bytes > size)
     };
     if shrinks && claims.iter().any(is_larger) {
         return Some(Misplacement::Size(size));
     }
-    let specs = claims.iter().filter_map(|claim| claim.spec.as_ref());
+    // If an admission policy changed the request, it would change that of a new claim too.
+    let has_class = |claim: &PersistentVolumeClaim, class: &str| {
+        let actual = (claim.spec.as_ref()).and_then(|it| it.storage_class_name.as_deref());
+        actual == Some(class) || ClaimRequest::of(claim).is_some_and(|it| it.class == Some(class))
+    };
     if let Some(class) = &group.component.storage_class
-        && specs
-            .clone()
-            .any(|spec| spec.storage_class_name.as_ref() != Some(class))
+        && !claims.iter().all(|claim| has_class(claim, class))
     {
         return Some(Misplacement::Class(class.clone()));
     }

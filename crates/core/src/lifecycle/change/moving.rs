@@ -14,11 +14,11 @@ use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
 
-use super::misplacement::{Misplacement, claims, misplacement};
+use super::misplacement::{Misplacement, misplacement};
 use super::turns::{sort_for_restart, window_is_closed};
 use super::upgrading::upgrade_of;
 use super::{Progress, corruption, removal};
-use crate::lifecycle::{unreplicated, volumes};
+use crate::lifecycle::unreplicated;
 use crate::model::reason::{counted, stuck, working};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
@@ -99,25 +99,7 @@ pub(super) fn review(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         {
             continue;
         }
-        let is_empty = member.incarnation.is_none()
-            && claims(group, member)
-                .iter()
-                .all(|claim| volumes::capacity(claim).is_none());
-        // Before the bootstrap, the pod of a dropped member is not removed. If its volume arrives
-        // after all, the pod can block the replacement.
-        let is_outdated = matches!(why, Some(Misplacement::Class(_)))
-            || group.record.bootstrapped && volumes::has_outdated_request(group, member);
-        if is_outdated
-            && is_empty
-            && next
-                .bootstrap_member
-                .as_ref()
-                .is_none_or(|it| it.member != member.name)
-        {
-            // The member is waiting for a volume of the previous class or size, and may never get
-            // one.
-            removal::mark(group, next, member);
-        } else if let Some(order) = group.change(ChangeKind::Rebuild, &member.name)
+        if let Some(order) = group.change(ChangeKind::Rebuild, &member.name)
             && next.changes.contains(order)
         {
             rebuild(group, next, plan, member, order);

@@ -281,7 +281,11 @@ fn check_restart_allowed(context: &RestartContext<'_>) -> Result<(), Obstacle> {
     }
     check_not_moving(context)?;
     if context.is_update {
-        check_pod_admission(context.group, context.member, PodUpdate::Replace)?;
+        let update = match context.group.record.members.len() {
+            1 => PodUpdate::ReplaceOnlyMember,
+            _ => PodUpdate::Replace,
+        };
+        check_pod_admission(context.group, context.member, update)?;
         check_data_compatibility(context.group, &context.member.name)?;
     }
     check_quorum(context)?;

@@ -23,8 +23,12 @@ pub(super) fn are_quantities(draft: &Draft<'_>) -> Vec<Refusal> {
         .filter(|given| given.value.parsed.is_none())
         .map(|given| {
             let (field, text) = (&given.field, given.value.text());
-            let message =
-                format!("{field}: `{text}` is not a valid quantity; use e.g. 500m, 2, 512Mi, 2Gi");
+            let examples = if field.ends_with("cpu") {
+                "500m or 2"
+            } else {
+                "512Mi or 2Gi"
+            };
+            let message = format!("{field}: `{text}` is not a valid quantity; use e.g. {examples}");
             refuse(Reason::InvalidQuantity, message)
         });
     let is_tiny = |given: &&FieldValue<Quantity>| {

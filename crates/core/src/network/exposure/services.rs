@@ -93,6 +93,8 @@ pub(crate) fn services(
     plan.writes.extend(
         routes
             .into_iter()
+            // Another owner's Service of the same name must not be published.
+            .filter(|it| named(&snapshot.objects.services, &it.name).is_some())
             .filter_map(|it| gateway::reconcile(snapshot, it)),
     );
 }

@@ -141,7 +141,11 @@ impl World {
                 );
                 put(&mut objects.pods, object, version, &meta, is_create);
             }
-            Kind::Claim => put(&mut objects.claims, object, version, &meta, is_create),
+            Kind::Claim => {
+                let mut admitted = object.clone();
+                merge(&mut admitted.body, &self.claim_mutation);
+                put(&mut objects.claims, &admitted, version, &meta, is_create);
+            }
             Kind::Service => put(&mut objects.services, object, version, &meta, is_create),
             Kind::TlsRoute => put(
                 objects.tls_routes.as_mut().unwrap(),
@@ -275,7 +279,12 @@ impl World {
                 let index = claims
                     .iter()
                     .position(|claim| claim.metadata.uid.as_ref() == Some(&target.uid));
-                let Some(index) = index else { return };
+                let is_unchanged = |index: &usize| {
+                    claims[*index].resource_version().as_ref() == Some(&target.resource_version)
+                };
+                let Some(index) = index.filter(is_unchanged) else {
+                    return;
+                };
                 self.check_claim_delete(&target.name);
                 self.objects.claims[index]
                     .metadata
@@ -350,7 +359,9 @@ impl World {
             return;
         }
         let is_stray = self.record_state(name).is_none() && !self.engine.members.contains(name);
-        if is_stray || self.is_updating(name) {
+        let waits_for_volume =
+            self.objects.claim(name).is_some() && self.volume_name(name).is_none();
+        if is_stray || waits_for_volume || self.is_updating(name) {
             return;
         }
         assert_eq!(
@@ -409,6 +420,10 @@ impl World {
     }
 
     fn check_claim_delete(&self, name: &str) {
+        if self.volume_name(name).is_none() && self.objects.pod(name).is_none() {
+            // The claim has no volume, so it holds no data.
+            return;
+        }
         assert_eq!(
             self.database.spec.deletion_policy,
             DeletionPolicy::Delete,

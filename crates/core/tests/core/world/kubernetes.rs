@@ -188,7 +188,7 @@ impl World {
     fn bind_claims(&mut self) {
         for index in 0..self.objects.claims.len() {
             let claim = &self.objects.claims[index];
-            if volume_of(claim).is_some() {
+            if volume_of(claim).is_some() || !can_be_provisioned(claim) {
                 continue;
             }
             let uid = claim.uid().unwrap();
@@ -221,7 +221,7 @@ impl World {
             let mut value = serde_json::to_value(&*claim).unwrap();
             let desired = value["spec"]["resources"]["requests"].clone();
             let is_new = value["status"]["capacity"].is_null();
-            if value["status"]["capacity"] == desired {
+            if value["status"]["capacity"] == desired || volume_of(claim).is_none() {
                 continue;
             }
             let condition = match self.driver {
@@ -282,7 +282,7 @@ impl World {
             let has_keys = secret.is_some_and(|data| data.contains_key(&format!("{name}.crt")));
             let has_claims = claims_of(pod)
                 .iter()
-                .all(|claim| self.objects.claim(claim).is_some());
+                .all(|claim| self.volume_name(claim).is_some());
             if !has_keys || !has_claims {
                 continue;
             }
@@ -299,6 +299,15 @@ impl World {
             self.objects.pods[index] = from(value);
         }
     }
+}
+
+/// The simulated driver has no class `missing`, and provides between 100 MiB and 100 TiB.
+fn can_be_provisioned(claim: &PersistentVolumeClaim) -> bool {
+    let spec = &json!(claim)["spec"];
+    let size = spec["resources"]["requests"]["storage"].as_str().unwrap();
+    let bytes = backlot_core::model::quantity::bytes(&size.into()).unwrap();
+    !matches!(spec["storageClassName"].as_str(), Some("missing" | ""))
+        && (100 << 20..=100 << 40).contains(&bytes)
 }
 
 /// The status of an unschedulable pod.

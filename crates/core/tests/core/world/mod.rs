@@ -91,6 +91,8 @@ pub struct World {
     pub restored: bool,
     /// The import step that does not succeed, and its outcome.
     pub import_fault: Option<(ImportStep, StepOutcome)>,
+    /// A merge patch that an admission webhook applies to every new claim.
+    pub claim_mutation: Value,
     /// How the simulated storage driver handles volume expansion.
     pub driver: Driver,
     /// Members that the operator stopped and that have not recovered yet.
@@ -159,6 +161,7 @@ impl World {
             is_zone_known: true,
             restored: false,
             import_fault: None,
+            claim_mutation: json!({}),
             driver: Driver::Online,
             disrupted: BTreeSet::new(),
             epoch: 1,

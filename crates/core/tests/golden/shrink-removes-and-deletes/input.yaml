@@ -1,4 +1,4 @@
 apiVersion: backlot.dev/v1beta1
 kind: Database
-metadata: {name: orders, namespace: default, finalizers: [backlot.dev/delete-volumes]}
+metadata: {name: orders, namespace: default, finalizers: [backlot.dev/cleanup]}
 spec: {className: acme, members: 2, deletionPolicy: Delete}

@@ -417,7 +417,10 @@ impl Writer {
         let Some(live) = self.get(&namespace, target.kind, &target.name).await? else {
             return Ok(());
         };
-        if live.uid().as_deref() != Some(&target.uid) {
+        // A claim that was unbound when the plan was made may have a volume by now.
+        let is_changed_claim = target.kind == Kind::Claim
+            && live.resource_version().as_ref() != Some(&target.resource_version);
+        if live.uid().as_deref() != Some(&target.uid) || is_changed_claim {
             return Err(stale(target.kind, &target.name));
         }
         // Check the Database last: another operator may have taken over, and the spec may have been

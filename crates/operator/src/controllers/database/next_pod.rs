@@ -13,13 +13,14 @@ use kube::api::{Api, ListParams, PostParams};
 use kube::{Client, ResourceExt as _};
 
 const DEFAULT_SCHEDULER: &str = "default-scheduler";
+const RESOURCES: [&str; 2] = ["cpu", "memory"];
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 /// Explains why the replacement pod `next` would not start, and how to fix that. `None` if no
 /// reason is known.
 ///
-/// Nodes are checked only for local volumes. For other volumes an autoscaler may add a suitable
-/// node.
+/// Nodes are checked for local volumes and for the only member. Otherwise an autoscaler may add a
+/// suitable node while the other members serve.
 pub(crate) async fn blocker(
     client: &Client,
     namespace: &str,
@@ -34,7 +35,7 @@ pub(crate) async fn blocker(
     // revision.
     let running = pods.get_opt(&next.name_any()).await?;
     let running = running.and_then(|pod| pod.spec).unwrap_or_default();
-    let is_replaced = update == PodUpdate::Replace;
+    let is_replaced = update != PodUpdate::Resize;
     if is_replaced
         && let Some(reason) = missing_pull_secrets(client, namespace, &running, spec).await?
     {
@@ -66,7 +67,39 @@ pub(crate) async fn blocker(
             return Ok(reasons.pop().flatten());
         }
     }
+    if update == PodUpdate::ReplaceOnlyMember && !has_suitable_node(client, &running, spec).await? {
+        return Ok(Some(
+            "no node matches the node selector and is large enough for the new pod, and no other \
+             member could serve while it waits. Correct spec.resources or spec.placement, or add \
+             such a node first"
+                .to_owned(),
+        ));
+    }
     Ok(None)
+}
+
+/// Whether any node matches the selector of `next`, and would hold it if the node were empty.
+async fn has_suitable_node(
+    client: &Client,
+    running: &PodSpec,
+    next: &PodSpec,
+) -> kube::Result<bool> {
+    let needs_no_more = |resource| requested(next, resource) <= requested(running, resource);
+    if next.node_selector == running.node_selector && RESOURCES.into_iter().all(needs_no_more) {
+        return Ok(true);
+    }
+    let selector = volume_locality::label_selector(&next.node_selector.clone().unwrap_or_default());
+    let selected = ListParams::default().labels(&selector);
+    let nodes = Api::<Node>::all(client.clone()).list(&selected).await?;
+    Ok(nodes.iter().any(|node| {
+        let fits = |resource| allocatable(node, resource) >= Some(requested(next, resource));
+        RESOURCES.into_iter().all(fits)
+    }))
+}
+
+/// The amount of a resource that a node offers to pods, in thousandths of the resource's unit.
+fn allocatable(node: &Node, resource: &str) -> Option<u128> {
+    thousandths(node.status.as_ref()?.allocatable.as_ref()?.get(resource)?)
 }
 
 /// Whether the scheduler has scheduled any pod. Kubernetes has no list of schedulers, so a
@@ -132,11 +165,9 @@ async fn lack_of_capacity(
     running: &PodSpec,
     next: &PodSpec,
 ) -> kube::Result<Option<String>> {
-    let allocatable = node.status.as_ref().and_then(|it| it.allocatable.as_ref());
-    for resource in ["cpu", "memory"] {
+    for resource in RESOURCES {
         let (before, after) = (requested(running, resource), requested(next, resource));
-        let total = allocatable.and_then(|it| thousandths(it.get(resource)?));
-        let Some(total) = total.filter(|_| after > before) else {
+        let Some(total) = allocatable(node, resource).filter(|_| after > before) else {
             continue;
         };
         let mut pods = pods_on(client, node).await?;
@@ -278,7 +309,7 @@ mod tests {
     use backlot_testkit::api_server::ApiServer;
     use serde_json::{Value, json};
 
-    use super::PodUpdate::{Replace, Resize};
+    use super::PodUpdate::{Replace, ReplaceOnlyMember, Resize};
     use super::*;
 
     async fn reason(server: &ApiServer, pod: &Value, update: PodUpdate) -> String {
@@ -311,6 +342,32 @@ mod tests {
             "tolerations": [{"operator": "Exists"}], "nodeName": "a", "priority": 0,
         }});
         (server, pod)
+    }
+
+    #[tokio::test]
+    async fn the_only_member_does_not_wait_for_an_autoscaler() {
+        let (server, mut pod) = node_and_pod();
+        pod["spec"]["volumes"] = json!([]);
+        server.insert_unchecked::<Pod>(pod.clone());
+        let edited = |memory: &str, selector: Value| {
+            let mut next = pod.clone();
+            next["spec"]["containers"][0]["resources"]["requests"]["memory"] = json!(memory);
+            next["spec"]["nodeSelector"] = selector;
+            next
+        };
+        for next in [
+            edited("5Gi", Value::Null),
+            edited("1Gi", json!({"pool": "typo"})),
+        ] {
+            assert_eq!(reason(&server, &next, Replace).await, "");
+            assert!(
+                reason(&server, &next, ReplaceOnlyMember)
+                    .await
+                    .starts_with("no node")
+            );
+        }
+        let next = edited("4Gi", json!({"kubernetes.io/hostname": "a"}));
+        assert_eq!(reason(&server, &next, ReplaceOnlyMember).await, "");
     }
 
     #[tokio::test]

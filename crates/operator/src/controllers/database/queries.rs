@@ -21,7 +21,9 @@ use backlot_standard::request::CallReason;
 use backlot_standard::result::Blocker;
 use backlot_standard::verb::Verb;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{
+    Node, PersistentVolume, PersistentVolumeClaim, Pod, ResourceQuota,
+};
 use kube::api::{Api, DynamicObject, ListParams, PostParams};
 use kube::{Client, ResourceExt};
 use serde::de::DeserializeOwned;
@@ -233,7 +235,7 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
         && let Ok(Some(present)) = pods.get_opt(&pod.name_any()).await
         && resource_quota::has_room_in_place_of(&present.data["spec"], why)
     {
-        return Observed::Known(());
+        return check_quotas(client, namespace, &present.data["spec"], &pod.data["spec"]).await;
     }
     if code == 429 || code >= 500 {
         return Observed::Unknown(format!(
@@ -243,6 +245,24 @@ async fn dry_run(client: &Client, namespace: &str, body: &str) -> Observed<()> {
     Observed::Unknown(format!(
         "Kubernetes refuses the member's replacement pod: {why}"
     ))
+}
+
+/// Checks that every `ResourceQuota` has room for the pod spec `next` in place of `present`.
+async fn check_quotas(
+    client: &Client,
+    namespace: &str,
+    present: &Value,
+    next: &Value,
+) -> Observed<()> {
+    let api: Api<ResourceQuota> = Api::namespaced(client.clone(), namespace);
+    let quotas = match api.list(&ListParams::default()).await {
+        Ok(quotas) => quotas,
+        Err(error) => return Observed::Unknown(describe(&error)),
+    };
+    let shortage = (quotas.iter()).find_map(|it| resource_quota::shortage(it, present, next));
+    shortage.map_or(Observed::Known(()), |why| {
+        Observed::Unknown(format!("the member's replacement pod does not fit: {why}"))
+    })
 }
 
 /// Reads a node's zone from `label`.
