@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use axum::Extension;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
+use backlot_api::Database;
 use backlot_api::fleet::Address;
 use backlot_client::members::{self, Inspections, Query};
 use backlot_core::model::names::is_dns_label;
@@ -87,6 +88,14 @@ impl Caller {
         }
         let client = self.scope.client(purpose, at).await?;
         Ok(self.reservation.limit(client))
+    }
+
+    /// Reserves memory for the copies that planning a change makes of `database`.
+    pub fn reserve_for_change(&self, database: &Database) -> Result<(), Failure> {
+        // Measured: a dialog peaked at 3.5 times the estimate for reading the Database once.
+        const COPIES: usize = 4;
+        let json = serde_json::to_vec(database).unwrap_or_default();
+        Ok((0..COPIES).try_for_each(|_| self.reservation.add_decoded(&json))?)
     }
 
     /// Queries the agents of `pods`. Fails with 429 if their reports exceed the memory budget.

@@ -40,15 +40,18 @@ impl RequestLimiter {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
         by_user.retain(|_, it| it.strong_count() > 0);
         let total: usize = by_user.values().map(Weak::strong_count).sum();
-        let own = by_user.iter().filter(|it| tenant(it.0) == tenant(user));
-        let own: usize = own.map(|it| it.1.strong_count()).sum();
+        let held_by_tenant: usize = (by_user.iter())
+            .filter(|(holder, _)| tenant(holder) == tenant(user))
+            .map(|(_, permits)| permits.strong_count())
+            .sum();
         let permit = by_user
             .get(user)
             .and_then(Weak::upgrade)
             .unwrap_or_default();
-        if own + 1 + total >= MAX_TOTAL {
-            let message = "too many requests and watches are open on this server. Close some of \
-                           those of your namespace's service accounts, or retry later";
+        let free = MAX_TOTAL.saturating_sub(total + 1);
+        if held_by_tenant >= free {
+            let message = "too many requests and watches are open on this server. Close some, or \
+                           retry later. All service accounts of a namespace share one limit";
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
         if Arc::strong_count(&permit) > self.max_per_user {

@@ -60,7 +60,7 @@ impl ProblemKind {
                 "Read the hub's error in the table of sites, and restore the connection."
             }
             Self::Unknown => {
-                "If this persists, check the log of the operator, and that it watches this namespace."
+                "If this persists, check the operator's log, and check that the operator watches this namespace."
             }
             Self::Unprotected => {
                 "Open the backups of the database, and fix the error of the latest one."

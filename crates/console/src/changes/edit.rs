@@ -57,7 +57,12 @@ pub const UPGRADE: Change = Change {
 fn upgrade_form(context: &Context) -> Result<Form, Failure> {
     let (class, database) = (context.class()?, &context.loaded.database);
     let mut fields = vec![spec_fields::version(&class.object)];
-    let has_strategies = class.manifest.import.is_some() && context.may_administer;
+    let supports_blue_green = class
+        .manifest
+        .import
+        .iter()
+        .any(|import| import.fence_setting.is_some());
+    let has_strategies = supports_blue_green && context.may_administer;
     fields.extend(has_strategies.then(|| {
         Field::new(
             "/spec/changes/upgradeStrategy",

@@ -99,9 +99,13 @@ pub(crate) async fn handle(
     // A clone needs the permission to create, which does not include reading its source.
     caller.client(Purpose::View, &at).await?;
     let loaded = LoadedDatabase::load(&caller, change.purpose, at).await?;
+    caller.reserve_for_change(&loaded.database)?;
     let title = format!("{}: {}", change.label, caller.name_of(&loaded.at));
     if !(change.applies)(&loaded) {
-        let message = format!("{title} is not possible in the current state of the database.");
+        let message = format!(
+            "The action \"{}\" is not available in the current state of the database.",
+            change.label
+        );
         return Err(Failure::new(StatusCode::CONFLICT, message));
     }
     let context = Box::pin(Context::load(&caller, loaded)).await;

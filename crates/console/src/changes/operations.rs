@@ -2,6 +2,7 @@
 
 use backlot_api::database::{Disruption, GroupStatus};
 use backlot_client::manifests::backup_settings;
+use backlot_core::lifecycle::preview::can_elect_another;
 use backlot_standard::manifest::Elections;
 use kube::ResourceExt as _;
 use maud::html;
@@ -41,12 +42,17 @@ pub const RESTART: Change = Change {
     form: |context, _| Ok(with_risks(context, Form::new("Restart", vec![]))),
     propose: |context, values| {
         let danger = accepted_risk(context, values);
-        let spec = json!({"restart": {"acceptDataLoss": danger.as_ref().and(Some(true))}});
+        let spec = json!({"restart": {"acceptDataLoss": accept_data_loss(values)}});
         let status = &context.loaded.status;
         let effect = match (&context.loaded.member_names()[..], &status.leader) {
             ([only], _) => {
                 format!("Restarts {only}, the only member. The database is unavailable meanwhile.")
             }
+            (all, Some(leader)) if !has_successor(&context.loaded) => format!(
+                "Restarts {} one at a time. Writes stop while {leader} restarts, because no other \
+                 member can be elected.",
+                all.join(", ")
+            ),
             (all, Some(leader)) => format!(
                 "Restarts {} one at a time. Writes pause when {leader} gives up its leadership.",
                 all.join(", ")
@@ -84,6 +90,10 @@ fn leader_group(loaded: &LoadedDatabase) -> Option<&GroupStatus> {
     groups.find(|group| group.members.iter().any(|it| it.name == *leader))
 }
 
+fn has_successor(loaded: &LoadedDatabase) -> bool {
+    leader_group(loaded).is_some_and(|it| can_elect_another(it, it.members.len()))
+}
+
 fn followers(loaded: &LoadedDatabase) -> Vec<String> {
     let members = leader_group(loaded).into_iter().flat_map(|it| &it.members);
     let names = members.map(|it| it.name.clone());
@@ -100,13 +110,19 @@ fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failu
             "This database was created without leader elections, so its leader cannot be changed.",
         ));
     }
+    if has_elections && !has_successor(loaded) {
+        return Err(Failure::bad_request(
+            "With two members, the follower does not vote and cannot become the leader. Scale to \
+             three members first.",
+        ));
+    }
     let (to, danger) = (values.given("to"), accepted_risk(context, values));
     let effect = format!(
         "Moves the leadership from {} to {}. Writes pause until the new leader is ready, and clients reconnect.",
         loaded.status.leader.as_deref().unwrap_or_default(),
         to.as_deref().unwrap_or("the most up-to-date follower")
     );
-    let spec = json!({"switchover": {"to": to, "acceptDataLoss": danger.as_ref().and(Some(true))}});
+    let spec = json!({"switchover": {"to": to, "acceptDataLoss": accept_data_loss(values)}});
     Ok(context
         .request(OPERATION, "switchover", values, spec)
         .effect(effect)
@@ -140,6 +156,11 @@ fn with_risks(context: &Context, mut form: Form) -> Form {
             .extend(context.may_administer.then_some(field));
     }
     form
+}
+
+/// Returns the value of an operation's `acceptDataLoss`, which is omitted unless the user set it.
+fn accept_data_loss(values: &FormValues) -> Option<bool> {
+    values.given(ACCEPT_DATA_LOSS).map(|_| true)
 }
 
 fn accepted_risk(context: &Context, values: &FormValues) -> Option<String> {

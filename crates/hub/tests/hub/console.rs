@@ -434,6 +434,24 @@ async fn the_hub_does_not_create_a_database_that_would_adopt_retained_volumes() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_plan_of_a_new_database_names_the_volumes_that_it_adopts() {
+    let world = World::new().await;
+    let labels = json!({"backlot.dev/database": "cart"});
+    world.server.insert_unchecked::<PersistentVolumeClaim>(
+        json!({"metadata": {"namespace": "shop", "name": "cart-0", "labels": labels}, "spec": {}}),
+    );
+    let database =
+        json!({"metadata": {"namespace": "shop", "name": "cart"}, "spec": {"className": "fake"}});
+    let client = world.server.client();
+    let plan = backlot_client::preview::plan(&client, from(database), vec![], [].into());
+    let notes = Box::pin(plan).await.unwrap().notes.join(" ");
+    assert!(
+        notes.contains("adopts the retained volume claims cart-0"),
+        "{notes}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_finalizer_alone_does_not_announce_the_deletion_of_the_data() {
     let world = World::new().await;
     let edit = |it: &mut Database| {
@@ -532,6 +550,21 @@ async fn a_tenant_with_many_identities_and_large_objects_does_not_block_other_us
         let refused = refused.await.unwrap();
         assert_eq!(refused.status(), 429);
         assert!(refused.body().contains("too little memory"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dialog_reserves_memory_for_its_copies_of_a_database() {
+    let world = World::new().await;
+    let app = single_cluster(&world);
+    // Estimated at 49 MiB when decoded once.
+    let enlarge =
+        |it: &mut Database| drop(it.annotations_mut().insert("a".into(), "{".repeat(100_000)));
+    world.server.edit("billing", "ledger", enlarge).unwrap();
+    for (page, code) in [("events", 200), ("stop", 429)] {
+        let request = Request::get(format!("/databases/local/billing/ledger/{page}"));
+        let response = call(app.clone(), as_user(&service_account(0), request), "").await;
+        assert_eq!(response.status(), code, "{page}");
     }
 }
 

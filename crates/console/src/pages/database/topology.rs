@@ -71,7 +71,12 @@ fn card(loaded: &LoadedDatabase, member: &Member<'_>, knows_pods: bool) -> Marku
             "Component",
             has_components.then(|| member.group.component.clone()),
         ),
-        ("Lag", member.lag().map(|it| format!("{it} log positions"))),
+        (
+            "Lag",
+            member
+                .lag()
+                .map(|it| format!("{it} (in the engine's unit)")),
+        ),
         ("Version", revision.map(|it| it.version.clone())),
         (
             "CPU",
