@@ -68,7 +68,8 @@ allow:
   tokenAudiences: []
   # Linux capabilities that the admission policy accepts, such as `NET_ADMIN`.
   capabilities: []
-  # Makes the admission policy accept containers without `allowPrivilegeEscalation: false`.
+  # Makes the admission policy accept containers without `allowPrivilegeEscalation: false`, and
+  # those that seccomp, AppArmor or SELinux does not confine.
   privilegeEscalation: false
 
 # Number of operator replicas. The elected replica reconciles resources. For high availability, all
@@ -81,14 +82,15 @@ replicas: 2
 watchNamespaces: []
 
 # Creates the ClusterRoles `backlot-view` and `backlot-edit`, which aggregate into the built-in
-# roles `view`, `edit` and `admin`. Also lets all authenticated users read DatabaseClasses. Enable
-# it in only one installation per cluster.
+# roles `view`, `edit` and `admin`. Also lets all authenticated users read DatabaseClasses and
+# BackupStores. Enable it in only one installation per cluster.
 userRoles: true
 
 # Installs a ValidatingAdmissionPolicy that restricts the operator's ServiceAccount. The operator
-# can then modify only objects that Backlot created, and cannot create pods that could take over a
-# node or use another ServiceAccount. If the policy rejects something that a webhook injects, add an
-# exception under `allow`.
+# can then modify only pods, claims, Services and Secrets that have Backlot's label, and cannot
+# create pods that could take over a node or use another ServiceAccount. If the policy rejects
+# something that a webhook injects, add an exception under `allow`. A second policy limits Backlot's
+# objects to 256 labels, annotations, finalizers and owners each.
 admissionPolicy: true
 
 # Allows databases on control plane nodes. If false, a Database that tolerates the control plane

@@ -42,6 +42,21 @@ fn operator_token_cannot_create_privileged_pods() -> Result<()> {
         ("/spec/hostPID", json!(true), "host namespaces"),
         ("/spec/hostIPC", json!(true), "host namespaces"),
         (
+            "/spec/containers/0/ports/0/hostPort",
+            json!(10250),
+            "host ports",
+        ),
+        (
+            "/spec/securityContext/seccompProfile",
+            json!({"type": "Unconfined"}),
+            "confined",
+        ),
+        (
+            "/spec/containers/0/securityContext/seLinuxOptions",
+            json!({"type": "spc_t"}),
+            "confined",
+        ),
+        (
             "/spec/volumes/-",
             json!({"name": "node", "hostPath": {"path": "/"}}),
             "only PVC, Secret",
@@ -148,6 +163,20 @@ fn operator_token_cannot_modify_unmanaged_objects() -> Result<()> {
         let tried: Vec<_> = tried.split(' ').chain(["--as", OPERATOR]).collect();
         refused(kubectl.run(&tried), "for restore verification")?;
     }
+    for (patch, expected) in [
+        (missing_owner(), "owners"),
+        (json!({"spec": {"members": 5}}), "change the spec"),
+    ] {
+        let tried = [
+            "patch",
+            "db",
+            "theirs",
+            "--type=merge",
+            "-p",
+            &patch.to_string(),
+        ];
+        refused(kubectl.run(&[&tried[..], AS_OPERATOR].concat()), expected)?;
+    }
     kubectl.run(&["create", "secret", "generic", "theirs"])?;
     for tried in [
         ["delete", "secret", "theirs"].as_slice(),
@@ -189,6 +218,8 @@ fn operator_token_cannot_release_unmanaged_volumes() -> Result<()> {
             json!({"spec": {"mountOptions": ["suid"]}}),
             "only the reclaim policy",
         ),
+        (missing_owner(), "owners"),
+        (json!({"metadata": {"finalizers": null}}), "finalizer"),
     ] {
         let patch = patch.to_string();
         let tried = [
@@ -204,6 +235,12 @@ fn operator_token_cannot_release_unmanaged_volumes() -> Result<()> {
     }
     kubectl.run(&["delete", "persistentvolume", name])?;
     fixture.clean_up()
+}
+
+/// Returns a patch that makes the garbage collector delete an object.
+fn missing_owner() -> Value {
+    let owner = json!({"apiVersion": "v1", "kind": "Namespace", "name": "missing", "uid": "1"});
+    json!({"metadata": {"ownerReferences": [owner]}})
 }
 
 /// Returns a `PersistentVolume` manifest with the reclaim policy `Retain`.
@@ -262,6 +299,24 @@ fn edit_and_view_roles_cover_databases() -> Result<()> {
     for what in ["databases/status", "databaseclasses"] {
         ensure!(!may("ann", "update", what), "edit may update {what}");
     }
+    fixture.clean_up()
+}
+
+#[test]
+fn metadata_is_bounded() -> Result<()> {
+    let Some(fixture) = fixture("metadata")? else {
+        return Ok(());
+    };
+    let database = Database::new(&fixture.kubectl, "db", &profiles()?.swap_remove(0));
+    let create = |labels: usize| {
+        let mut manifest = database.manifest(1);
+        let entries = (0..labels).map(|number| (format!("label-{number}"), "value"));
+        manifest["metadata"]["labels"] = entries.collect();
+        let arguments = ["create", "--dry-run=server", "-f", "-"];
+        fixture.kubectl.run_with(&arguments, &manifest.to_string())
+    };
+    create(256)?;
+    refused(create(257), "metadata.labels")?;
     fixture.clean_up()
 }
 

@@ -9,7 +9,7 @@ use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::Database;
 use backlot_e2e::kubectl::Kubectl;
 use backlot_e2e::profile::{Profile, checkout};
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[test]
 fn operator_manages_only_watched_namespaces() -> Result<()> {
@@ -44,8 +44,9 @@ fn live(watched: [&Fixture; 2], other: &Fixture, profile: &Profile) -> Result<()
         database.verify(1, 20)?;
         fixture.clean_up()?;
     }
+    // The CRD's default status, which keeps GitOps tools from reporting the Database as healthy.
     ensure!(
-        ignored.get()?["status"] == Value::Null,
+        ignored.get()?["status"] == json!({"observedGeneration": -1}),
         "a Database in an unwatched namespace was reconciled"
     );
     Ok(())

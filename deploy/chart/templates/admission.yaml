@@ -35,7 +35,17 @@ spec:
         apiGroups: [backlot.dev]
         apiVersions: ["*"]
         resources: [databases]
+      - operations: [UPDATE]
+        apiGroups: [backlot.dev]
+        apiVersions: ["*"]
+        resources: [databaseaccounts, databaseobjects]
   variables:
+    # The old and new state of a changed object that belongs to a user or to a storage driver.
+    - name: foreign
+      expression: >-
+        request.operation == 'UPDATE' &&
+        (request.resource.group == 'backlot.dev' || request.resource.resource == 'persistentvolumes')
+          ? [{'was': dyn(oldObject), 'is': dyn(object)}] : []
     # Whether both the old and the new Database are for restore verification.
     - name: verifications
       expression: >-
@@ -71,13 +81,23 @@ spec:
     # Storage drivers create volumes and set their own labels.
     - message: The operator may change only objects labelled app.kubernetes.io/managed-by=backlot.
       expression: >-
-        size(variables.volumes) > 0 || size(variables.verifications) > 0 || variables.isLent ||
+        size(variables.foreign) > 0 || size(variables.verifications) > 0 || variables.isLent ||
         [dyn(oldObject), dyn(object)].all(state, state == null ||
           state.metadata.?labels[?'app.kubernetes.io/managed-by'].orValue('') == 'backlot')
     - message: The operator may create and delete Databases only for restore verification.
       expression: >-
         size(variables.verifications) == 2
           ? variables.verifications[0] == variables.verifications[1] : variables.verifications.all(isVerification, isVerification)
+    # The garbage collector deletes an object whose owner does not exist.
+    - message: The operator must not change the owners of a user's object, or remove another controller's finalizer.
+      expression: >-
+        variables.foreign.all(change,
+          change.was.metadata.?ownerReferences == change.is.metadata.?ownerReferences &&
+          change.was.metadata.?finalizers.orValue([]).all(finalizer,
+            finalizer.startsWith('backlot.dev/') || finalizer in change.is.metadata.?finalizers.orValue([])))
+    - message: The operator must not change the spec of a user's object. If a webhook changes it, apply the object again.
+      expression: >-
+        size(variables.volumes) > 0 || variables.foreign.all(change, change.was.spec == change.is.spec)
     - message: The operator may change only the reclaim policy of volumes.
       expression: >-
         variables.volumes.all(volume, [volume.was.spec, volume.is.spec].all(spec,
@@ -120,10 +140,23 @@ spec:
         variables.services.all(service, (!has(service.spec.externalIPs) ||
           oldObject != null && dyn(oldObject).spec.?externalIPs == service.spec.?externalIPs) && service.spec.type in
           {{ toJson (append (ternary .Values.exposure.types list (ne .Values.exposure.domain "")) "ClusterIP") }})
-    - message: The operator's pods must not use host namespaces. Only the Backlot chart value admissionPolicy=false permits it.
+    - message: The operator's pods must not use host namespaces or host ports. Only the Backlot chart value admissionPolicy=false permits it.
       expression: >-
         variables.pods.all(pod, !pod.spec.?hostNetwork.orValue(false) &&
-          !pod.spec.?hostPID.orValue(false) && !pod.spec.?hostIPC.orValue(false))
+          !pod.spec.?hostPID.orValue(false) && !pod.spec.?hostIPC.orValue(false)) &&
+        variables.containers.all(containers, containers.all(container,
+          container.?ports.orValue([]).all(port, port.?hostPort.orValue(0) == 0)))
+    {{- if not .Values.allow.privilegeEscalation }}
+    - message: >-
+        The operator's pods must be confined by seccomp, AppArmor and SELinux.
+        For injected containers, see the Backlot chart value allow.privilegeEscalation.
+      expression: >-
+        (variables.containers + variables.pods.map(pod, dyn([pod.spec]))).all(parts, parts.all(part,
+          part.?securityContext.?seccompProfile.?type.orValue('') != 'Unconfined' &&
+          part.?securityContext.?appArmorProfile.?type.orValue('') != 'Unconfined' &&
+          part.?securityContext.?seLinuxOptions.?type.orValue('') in
+            ['', 'container_t', 'container_init_t', 'container_kvm_t', 'container_engine_t']))
+    {{- end }}
     - message: >-
         The operator's pods may use only PVC, Secret and emptyDir volumes. If a webhook injects another volume,
         add its type to the Backlot chart value allow.volumeTypes, or a token's audience to allow.tokenAudiences.
@@ -175,5 +208,33 @@ metadata:
   name: {{ .Release.Namespace }}-backlot-operator
 spec:
   policyName: {{ .Release.Namespace }}-backlot-operator
+  validationActions: [Deny]
+---
+# A CRD cannot bound metadata, and the operator keeps these objects in memory. One object with 120,000
+# labels took about 18 MiB in each replica.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: {{ .Release.Namespace }}-backlot-metadata
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - {operations: [CREATE, UPDATE], apiGroups: [backlot.dev], apiVersions: ["*"], resources: ["*"], scope: Namespaced}
+  validations:
+    {{- range list "annotations" "finalizers" "labels" "ownerReferences" }}
+    - message: "metadata.{{ . }}: at most 256 entries are allowed. Remove some."
+      # An object that predates this policy may keep its entries.
+      expression: >-
+        size(dyn(object).metadata.?{{ . }}.orValue([])) <= 256 || oldObject != null &&
+        size(dyn(object).metadata.{{ . }}) <= size(dyn(oldObject).metadata.?{{ . }}.orValue([]))
+    {{- end }}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: {{ .Release.Namespace }}-backlot-metadata
+spec:
+  policyName: {{ .Release.Namespace }}-backlot-metadata
   validationActions: [Deny]
 {{- end }}
