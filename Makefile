@@ -17,7 +17,7 @@ help: ## List the targets
 preflight: ## Check the prerequisites, and list what `demo` installs and changes
 	@dev/preflight
 
-demo: preflight ## Watch one operator run two database types; needs root, or CLUSTER=kind, or CLUSTER=current REGISTRY=...
+demo: preflight ## Run two engines with one operator; needs root, or CLUSTER=kind, or CLUSTER=current REGISTRY=...
 	$(XTASK) demo $(TYPE_OPTIONS)
 
 demo-fleet: ## Demonstrate a hub with two clusters: fleet view, console, rollout, mirrors, site outage and switchovers

@@ -116,7 +116,7 @@ fn krew_manifest(name: &str, sha256: &str) -> Value {
         "spec": {
             "version": format!("v{VERSION}"),
             "homepage": home,
-            "shortDescription": "Plan, change and look at databases",
+            "shortDescription": "Manage databases that Backlot runs",
             "description": "The command line of Backlot, one operator for all your databases.",
             "platforms": [{
                 "selector": {"matchLabels": {"os": "linux", "arch": arch}},
