@@ -12,7 +12,8 @@ const REDACTED: &str = "REDACTED";
 const SENSITIVE: &str = "pass(?:word|wd|phrase)|[._-]pass|pwd|requirepass|secret(?:[._-]?(?:access)?[._-]?key)?|token|credentials?|\
                          (?:access|account|api|private|encryption)[._-]?key|masterauth|jaas[._-]config";
 /// Further words that mark an engine setting as a credential, wherever they are in its name.
-const SENSITIVE_SETTING: &str = "pass|pwd|secret|token|credential|key$|salt|pepper";
+const SENSITIVE_SETTING: &str =
+    "pass|pwd|secret|token|credential|key(?:[._-]?v?[0-9]+|[._-]old)?$|salt|pepper";
 /// All but the unreserved characters of RFC 3986, section 2.3.
 const URL_RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -60,6 +61,13 @@ impl Redactor {
             format!(r#"(?i)((?:{SENSITIVE})\\?["']? *[=:] *)(?:{quoted}|[^\s"]+)"#),
             format!(
                 r"(?i)((?:password|identified(?: with \S+)? (?:by|as))(?:\s|\\[nrt])+)(?:{quoted})"
+            ),
+            r"(?i)(\bpassword)'(?:[^'\n]|'')*'".to_owned(),
+            // The agent logs each line of a statement as its own record.
+            format!(r#"(?i)(password *"[^\n]*\n[^\n]*?"message":"(?: |\\t)*)(?:{quoted})"#),
+            // This also covers the earlier values of a setting.
+            format!(
+                r#"(?i)((?:{SENSITIVE}|key|salt)[\w.-]*\\?["']? (?:changed|set) to )(?:{quoted})"#
             ),
             format!(r#"(?i)((?:requirepass|masterauth) +)(?:{quoted}|[^\s"]+)"#),
         ];
@@ -195,6 +203,13 @@ mod tests {
             "near line canary",
             "PASSWORD\n'canary'",
             r"PASSWORD\t'canary'",
+            "PASSWORD'canary'",
+            concat!(
+                r#"{"message":"ALTER ROLE x PASSWORD","a":1}"#,
+                "\n",
+                r#"{"message":"\t'canary';"}"#
+            ),
+            r#"{"message":"parameter \"app.signing_key_v2\" changed to \"canary\""}"#,
             "host=db password=canary sslmode=require",
             "ALTER ROLE app PASSWORD 'a canary'",
             r#"{"password":"a canary"}"#,
@@ -229,7 +244,7 @@ mod tests {
         let mut object = json!({
             "metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": "canary", "kapp.k14s.io/original": "canary"}},
             "config": {"ldap.bind_password": "canary", "conninfo": "user=a password=canary", "cache": "1Gi"},
-            "components": [{"config": {"app.signing_key": "canary-key", "anon.salt": "canary"}}],
+            "components": [{"config": {"app.signing_key": "canary-key", "anon.salt": "canary", "app.key_v2": "canary"}}],
             "message": "parameter changed to canary-key",
             "env": [{"name": "API_TOKEN", "value": "canary"}],
             "volumes": [{"secret": {"secretName": "orders-cluster"}}],

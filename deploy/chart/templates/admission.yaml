@@ -38,7 +38,7 @@ spec:
       - operations: [UPDATE]
         apiGroups: [backlot.dev]
         apiVersions: ["*"]
-        resources: [databaseaccounts, databaseobjects]
+        resources: [databaseaccounts, databaseobjects, databaseoperations]
   variables:
     # The old and new state of a changed object that belongs to a user or to a storage driver.
     - name: foreign
@@ -96,8 +96,10 @@ spec:
           change.was.metadata.?finalizers.orValue([]).all(finalizer,
             finalizer.startsWith('backlot.dev/') || finalizer in change.is.metadata.?finalizers.orValue([])))
     - message: The operator must not change the spec of a user's object. If a webhook changes it, apply the object again.
+      # A webhook that adds defaults must not block the removal of a finalizer.
       expression: >-
-        size(variables.volumes) > 0 || variables.foreign.all(change, change.was.spec == change.is.spec)
+        size(variables.volumes) > 0 || variables.foreign.all(change, change.was.spec == change.is.spec ||
+          has(change.was.metadata.deletionTimestamp) && change.was.spec.?deletionPolicy == change.is.spec.?deletionPolicy)
     - message: The operator may change only the reclaim policy of volumes.
       expression: >-
         variables.volumes.all(volume, [volume.was.spec, volume.is.spec].all(spec,

@@ -342,6 +342,21 @@ fn a_storage_class_that_admission_overrides_is_kept_and_reported() {
 }
 
 #[test]
+fn a_move_stops_if_admission_also_removes_the_recorded_request() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    let before = world.names();
+    world.claim_mutation =
+        json!({"metadata": {"annotations": null}, "spec": {"storageClassName": "encrypted"}});
+    world.edit(json!({"storage": {"storageClassName": "fast"}}));
+    let activities = world.settle().activities;
+    assert_eq!(activities[0].reason, backlot_api::Reason::MoveRefused);
+    assert_eq!(world.objects.claims.len(), 4);
+    world.edit(json!({"storage": {"storageClassName": null}}));
+    assert_eq!(world.settle().activities, []);
+    assert_eq!(world.names(), before);
+}
+
+#[test]
 fn shrinking_ends_although_admission_enforces_a_minimum_size() {
     let mut world = World::ready(
         Shape::Quorum,

@@ -40,7 +40,10 @@ impl fmt::Display for Misplacement {
     }
 }
 
-fn claims<'a>(group: &Group<'a>, member: &MemberRecord) -> Vec<&'a PersistentVolumeClaim> {
+pub(super) fn claims<'a>(
+    group: &Group<'a>,
+    member: &MemberRecord,
+) -> Vec<&'a PersistentVolumeClaim> {
     let names = names::claims(&group.desired.manifest, &member.name).into_values();
     names
         .filter_map(|name| group.snapshot.objects.claim(&name))

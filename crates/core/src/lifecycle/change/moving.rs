@@ -7,14 +7,15 @@
 
 use std::collections::BTreeMap;
 
-use backlot_api::Reason;
 use backlot_api::database::{Change, ChangeKind, GroupStatus, MemberRecord};
+use backlot_api::{Reason, labels};
 use backlot_standard::changes::Forbidden;
 use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-use super::misplacement::{Misplacement, misplacement};
+use super::misplacement::{Misplacement, claims, misplacement};
 use super::turns::{sort_for_restart, window_is_closed};
 use super::upgrading::upgrade_of;
 use super::{Progress, corruption, removal};
@@ -22,6 +23,7 @@ use crate::lifecycle::unreplicated;
 use crate::model::reason::{counted, stuck, working};
 use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
+use crate::records::claim_request::ClaimRequest;
 
 /// Disk usage, in percent, at which a replacement member's smaller volume is too full for the old
 /// member to be removed.
@@ -268,6 +270,23 @@ fn first_unhealthy<'a>(group: &'a Group<'_>) -> Option<&'a str> {
         .map(|member| &*member.name)
 }
 
+/// Returns the replacement of the member `name` if it would have to move again, and no record shows
+/// what was requested for it. Its own replacement would be the same, without end.
+fn altered_replacement<'a>(group: &'a Group<'_>, name: &str) -> Option<&'a str> {
+    let start_time = group.change(ChangeKind::Move, name)?.start_time.as_ref()?;
+    let is_altered = |claim: &&PersistentVolumeClaim| {
+        claim.metadata.creation_timestamp.as_ref() >= Some(start_time)
+            && ClaimRequest::of(claim).is_none()
+    };
+    let mut others = group.record.members.iter().filter(|it| it.name != name);
+    let replacement = others.find(|member| {
+        let why = misplacement(group, member);
+        matches!(why, Some(Misplacement::Class(_) | Misplacement::Size(_)))
+            && claims(group, member).iter().any(is_altered)
+    });
+    Some(&replacement?.name)
+}
+
 /// Marks a member that is moving to new volumes as leaving, once its replacement member is healthy.
 fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &str) {
     let (members, stays) = (&group.record.members, |why: &str| {
@@ -293,7 +312,14 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
     let full = members.iter().find(|it| {
         is_smaller && misplacement(group, it).is_none() && fullest(it) >= Some(TOO_FULL_PERCENT)
     });
-    let activity = if let Some(unhealthy) = first_unhealthy(group) {
+    let activity = if let Some(replacement) = altered_replacement(group, name) {
+        let why = format!(
+            "an admission policy changed the claims of its replacement {replacement} and removed \
+             their annotation {}. Correct the policy, or revert spec.storage",
+            labels::CLAIM_REQUEST
+        );
+        stuck(Reason::MoveRefused, stays(&why))
+    } else if let Some(unhealthy) = first_unhealthy(group) {
         working(
             Reason::MovePending,
             stays(&format!("{unhealthy} must be healthy first")),

@@ -67,9 +67,11 @@ pub(crate) async fn blocker(
             return Ok(reasons.pop().flatten());
         }
     }
-    if update == PodUpdate::ReplaceOnlyMember && !has_suitable_node(client, &running, spec).await? {
+    if update == PodUpdate::ReplaceOnlyMember
+        && !has_suitable_node(client, &pods, &running, next).await?
+    {
         return Ok(Some(
-            "no node matches the node selector and is large enough for the new pod, and no other \
+            "no node has the labels, taints and size that the new pod needs, and no other \
              member could serve while it waits. Correct spec.resources or spec.placement, or add \
              such a node first"
                 .to_owned(),
@@ -78,23 +80,49 @@ pub(crate) async fn blocker(
     Ok(None)
 }
 
-/// Whether any node matches the selector of `next`, and would hold it if the node were empty.
+/// Whether the labels, taints and size of any node allow the pod `next`. Other pods do not count.
 async fn has_suitable_node(
     client: &Client,
+    pods: &Api<Pod>,
     running: &PodSpec,
-    next: &PodSpec,
+    next: &Pod,
 ) -> kube::Result<bool> {
-    let needs_no_more = |resource| requested(next, resource) <= requested(running, resource);
-    if next.node_selector == running.node_selector && RESOURCES.into_iter().all(needs_no_more) {
+    let Some(spec) = next.spec.as_ref().filter(|it| !runs_wherever(it, running)) else {
         return Ok(true);
-    }
-    let selector = volume_locality::label_selector(&next.node_selector.clone().unwrap_or_default());
+    };
+    let selector = volume_locality::label_selector(&spec.node_selector.clone().unwrap_or_default());
     let selected = ListParams::default().labels(&selector);
-    let nodes = Api::<Node>::all(client.clone()).list(&selected).await?;
-    Ok(nodes.iter().any(|node| {
-        let fits = |resource| allocatable(node, resource) >= Some(requested(next, resource));
+    let mut nodes = Api::<Node>::all(client.clone())
+        .list(&selected)
+        .await?
+        .items;
+    nodes.retain(|node| {
+        let fits = |resource| allocatable(node, resource) >= Some(requested(spec, resource));
         RESOURCES.into_iter().all(fits)
-    }))
+    });
+    let is_accepted = |spec: &PodSpec| {
+        nodes
+            .iter()
+            .any(|node| excluding_label_or_taint(node, spec).is_none())
+    };
+    if nodes.is_empty() || is_accepted(spec) {
+        return Ok(!nodes.is_empty());
+    }
+    let admitted = admitted_copy(pods, next).await.ok().and_then(|it| it.spec);
+    Ok(admitted.as_ref().is_some_and(is_accepted))
+}
+
+/// Whether a pod with the spec `next` can run on every node that `running` can.
+fn runs_wherever(next: &PodSpec, running: &PodSpec) -> bool {
+    let needs_no_more = |resource| requested(next, resource) <= requested(running, resource);
+    let is_kept = |toleration: &Toleration| {
+        // Kubernetes adds the tolerations for node problems to every pod.
+        let is_default = (toleration.key.iter()).any(|key| key.starts_with("node.kubernetes.io/"));
+        is_default || next.tolerations.iter().flatten().any(|it| it == toleration)
+    };
+    next.node_selector == running.node_selector
+        && RESOURCES.into_iter().all(needs_no_more)
+        && running.tolerations.iter().flatten().all(is_kept)
 }
 
 /// The amount of a resource that a node offers to pods, in thousandths of the resource's unit.
@@ -211,6 +239,17 @@ fn thousandths(amount: &Quantity) -> Option<u128> {
 /// that admission adds.
 async fn placement_conflict(pods: &Api<Pod>, node: &Node, pod: &Pod) -> Option<String> {
     let reason = excluding_label_or_taint(node, pod.spec.as_ref()?)?;
+    match admitted_copy(pods, pod).await {
+        Ok(admitted) => excluding_label_or_taint(node, &admitted.spec?),
+        Err(error) => Some(format!(
+            "{reason}. Changes by admission webhooks were not considered, because a dry run failed: {}",
+            describe(&error)
+        )),
+    }
+}
+
+/// Returns `pod` as admission would change it.
+async fn admitted_copy(pods: &Api<Pod>, pod: &Pod) -> kube::Result<Pod> {
     // A dry run under the name of the running pod returns a conflict instead of the object.
     let mut copy = pod.clone();
     copy.metadata.name = Some(format!("{}.dry-run", pod.name_any()));
@@ -218,13 +257,7 @@ async fn placement_conflict(pods: &Api<Pod>, node: &Node, pod: &Pod) -> Option<S
         dry_run: true,
         ..PostParams::default()
     };
-    match pods.create(&dry_run, &copy).await {
-        Ok(admitted) => excluding_label_or_taint(node, &admitted.spec?),
-        Err(error) => Some(format!(
-            "{reason}. Changes by admission webhooks were not considered, because a dry run failed: {}",
-            describe(&error)
-        )),
-    }
+    pods.create(&dry_run, &copy).await
 }
 
 fn excluding_label_or_taint(node: &Node, pod: &PodSpec) -> Option<String> {
@@ -355,7 +388,10 @@ mod tests {
             next["spec"]["nodeSelector"] = selector;
             next
         };
+        let mut intolerant = pod.clone();
+        intolerant["spec"]["tolerations"] = Value::Null;
         for next in [
+            intolerant,
             edited("5Gi", Value::Null),
             edited("1Gi", json!({"pool": "typo"})),
         ] {
