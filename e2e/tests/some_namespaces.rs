@@ -45,9 +45,11 @@ fn live(watched: [&Fixture; 2], other: &Fixture, profile: &Profile) -> Result<()
         fixture.clean_up()?;
     }
     // The CRD's default status, which keeps GitOps tools from reporting the Database as healthy.
+    let untouched = json!({"conditions": [], "members": 0, "observedGeneration": -1});
+    let status = ignored.get()?["status"].take();
     ensure!(
-        ignored.get()?["status"] == json!({"observedGeneration": -1}),
-        "a Database in an unwatched namespace was reconciled"
+        status == untouched,
+        "a Database in an unwatched namespace was reconciled: {status}"
     );
     Ok(())
 }
