@@ -165,9 +165,12 @@ impl UserEngine {
     fn build(self, store: &Store, name: &str, platforms: &str, options: &[&str]) -> Result<()> {
         let source = source::find(store, name)?;
         let mut build = Command::new(self.program());
-        if let Self::Docker = self {
-            build.arg("buildx");
-        }
+        match self {
+            Self::Docker => build.arg("buildx"),
+            // Podman 4.3 keeps all users' cache mounts in one folder below TMPDIR. After a build as
+            // root, such as that of `make demo`, other users could not write to it.
+            Self::Podman => build.env("TMPDIR", store.subfolder("podman")?),
+        };
         build.args(["build", "--platform", platforms]).args(options);
         build.args(source.build_options());
         let fixture = source.version.as_ref().filter(|it| it.fixture);
