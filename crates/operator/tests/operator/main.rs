@@ -4,6 +4,7 @@
 
 mod accounts;
 mod budget;
+mod claims;
 mod classes;
 mod connection;
 mod crash_after_every_write;
