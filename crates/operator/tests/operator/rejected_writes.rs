@@ -22,7 +22,7 @@ use backlot_standard::verb::Verb;
 use backlot_testkit::fake_agent::FakeImage;
 use backlot_testkit::fault::{Fault, When};
 use http::Method;
-use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use k8s_openapi::api::core::v1::{Node, Pod, Secret, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::events::v1::Event;
 use kube::runtime::watcher;
@@ -231,6 +231,10 @@ fn create<K: Resource<DynamicType = ()> + Serialize + DeserializeOwned>(
 }
 
 fn change_memory(world: &World) {
+    // The only member is replaced only if some node is large enough for its new pod.
+    let status = json!({"allocatable": {"cpu": "8", "memory": "64Gi"}});
+    (world.server)
+        .insert_unchecked::<Node>(json!({"metadata": {"name": "large"}, "status": status}));
     world.edit(|it| it.spec.resources = from(json!({"limits": {"memory": "3Gi"}})));
 }
 
