@@ -71,6 +71,10 @@ impl Fixture {
         ]);
         let world = World::of(image);
         world.server.create_namespace(SYSTEM);
+        // The only member is replaced only if some node is large enough for its new pod.
+        let status = json!({"allocatable": {"cpu": "8", "memory": "64Gi"}});
+        (world.server)
+            .insert_unchecked::<Node>(json!({"metadata": {"name": "large"}, "status": status}));
         let mut snapshots = VolumeSnapshot::crd();
         snapshots.spec.versions[0].schema = from(
             json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}),
@@ -231,10 +235,6 @@ fn create<K: Resource<DynamicType = ()> + Serialize + DeserializeOwned>(
 }
 
 fn change_memory(world: &World) {
-    // The only member is replaced only if some node is large enough for its new pod.
-    let status = json!({"allocatable": {"cpu": "8", "memory": "64Gi"}});
-    (world.server)
-        .insert_unchecked::<Node>(json!({"metadata": {"name": "large"}, "status": status}));
     world.edit(|it| it.spec.resources = from(json!({"limits": {"memory": "3Gi"}})));
 }
 
