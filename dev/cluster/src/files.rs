@@ -1,8 +1,7 @@
 //! Atomic writes and locks for files that concurrent commands share.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -22,20 +21,17 @@ pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
     if fs::read(path).is_ok_and(|existing| existing == content) {
         return Ok(());
     }
-    if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
-    }
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".unfinished");
+    let folder = path.parent().unwrap_or(Path::new(""));
+    fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     let save = || -> std::io::Result<()> {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)?;
+        // The name is unique, because two commands can write the same file at the same time.
+        let mut file = tempfile::Builder::new()
+            .prefix(".")
+            .suffix(".unfinished")
+            .tempfile_in(folder)?;
         file.write_all(content)?;
-        fs::rename(&temporary, path)
+        file.persist(path)?;
+        Ok(())
     };
     save().with_context(|| format!("write {}", path.display()))
 }
@@ -78,4 +74,23 @@ fn open_lock_file(path: &Path) -> Result<File> {
 /// The SHA-256 of some content, in hexadecimal.
 pub fn digest(content: impl AsRef<[u8]>) -> String {
     format!("{:x}", Sha256::digest(content))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn concurrent_writers_of_one_file_all_succeed() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = &folder.path().join("shared");
+        std::thread::scope(|scope| {
+            for writer in 0..4 {
+                scope.spawn(move || {
+                    for round in 0..200 {
+                        super::write(path, format!("{writer} {round}")).unwrap();
+                    }
+                });
+            }
+        });
+        assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+    }
 }

@@ -44,9 +44,7 @@ pub fn down(layout: &Layout) -> Result<()> {
     if let Some(slot) = slot {
         slot.release()?;
     }
-    if !Slot::any() {
-        shared::restore()?;
-    }
+    Slot::when_all_are_free(shared::restore)?;
     drop(lock);
     let _ = fs::remove_file(layout.directory.with_extension("lock"));
     let resources = leftover_resources(layout)?;

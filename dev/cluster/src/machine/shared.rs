@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
-use crate::files::write;
+use crate::files::{lock_exclusive, write};
 use crate::layout::Node;
 use crate::machine::requirements::listed;
 
@@ -27,6 +27,8 @@ const DEVICE_PLUGINS: &str = "/var/lib/kubelet/device-plugins";
 /// The state file cannot be written.
 pub fn save_sysctls() -> Result<()> {
     let file = Path::new(SAVED_SYSCTLS);
+    // A second cluster must not save the values that the first one has already changed.
+    let _lock = lock_exclusive(&file.with_extension("lock"))?;
     if file.exists() {
         return Ok(());
     }

@@ -64,9 +64,16 @@ impl Slot {
             .map(Self)
     }
 
-    /// Whether any cluster has a slot.
-    pub fn any() -> bool {
-        (0..SLOTS).any(|number| owner(number).is_some())
+    /// Calls `clean_up` if no cluster has a slot. No cluster can start until it returns.
+    ///
+    /// # Errors
+    /// The lock cannot be acquired or `clean_up` fails.
+    pub fn when_all_are_free(clean_up: impl FnOnce() -> Result<()>) -> Result<()> {
+        let _lock = lock()?;
+        if (0..SLOTS).all(|number| owner(number).is_none()) {
+            clean_up()?;
+        }
+        Ok(())
     }
 
     /// Frees the slot.
