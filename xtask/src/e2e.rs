@@ -44,6 +44,7 @@ pub fn scope(scenario: &str) -> Scope {
         | "gitops_health"
         | "installed_rights"
         | "ipv6"
+        | "network_policies"
         | "operator_unavailable"
         | "operator_upgrade"
         | "provisioning"

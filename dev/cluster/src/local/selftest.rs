@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use nix::sys::signal::Signal;
+use serde_json::json;
 
 use crate::files::write;
 use crate::kubectl::Kubectl;
@@ -67,6 +68,9 @@ fn check(first: &Layout, second: &Layout) -> Result<()> {
     test.start_pods()?;
     step("a Service is reached from every node", || {
         test.wait_for_service()
+    })?;
+    step("a NetworkPolicy admits only the selected pod", || {
+        test.check_network_policy()
     })?;
     step(
         "DNS resolves names and rejects unknown names quickly",
@@ -248,6 +252,20 @@ impl SelfTest<'_> {
         wait_for("the Service to route to all members", MINUTE, || {
             self.check_service().map(|()| true)
         })
+    }
+
+    fn check_network_policy(&self) -> Result<()> {
+        let pod = |name| json!({"matchLabels": {"statefulset.kubernetes.io/pod-name": name}});
+        let policy = json!({
+            "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "one"},
+            "spec": {"podSelector": pod("member-0"), "ingress": [{"from": [{"podSelector": pod("member-1")}]}]},
+        });
+        self.apply(&policy.to_string())?;
+        let fetch = |client| self.pod(client, &["fetch", "http://member-0.member:8080/"]);
+        wait_for("the policy", MINUTE, || Ok(fetch("member-2").is_err()))?;
+        fetch("member-1")?;
+        self.kubectl.run(&["delete", "networkpolicy", "one"])?;
+        self.wait_for_service()
     }
 
     fn check_dns(&self) -> Result<()> {

@@ -42,12 +42,13 @@ const OPTIMIZED: &str = "-gcflags=all=-dwarf=false";
 pub const POD: Build = Build::unoptimized("pod", "pod", &["."]);
 /// The storage driver.
 pub const CSI: Build = Build::unoptimized("csi", "csi", &["."]);
-/// DNS and volume provisioning.
+/// DNS, NetworkPolicy enforcement and volume provisioning.
 pub const ADDONS: Build = Build::unoptimized(
     "addons",
     "addons",
     &[
         "./coredns",
+        "./network-policy",
         "github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner",
     ],
 );

@@ -1,5 +1,5 @@
-//! A node's daemons: containerd, the kubelet, kube-proxy and the CSI node plugin. They run in the
-//! node's network namespace and cgroup.
+//! A node's daemons: containerd, the kubelet, kube-proxy, the NetworkPolicy controller and the CSI
+//! node plugin. They run in the node's network namespace and cgroup.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -8,11 +8,11 @@ use anyhow::{Context as _, Result};
 use serde_json::json;
 
 use crate::files::write;
-use crate::layout::{CONTROL_PLANE, DNS_SERVICE, Node, PODS};
+use crate::layout::{CONTROL_PLANE, DNS_SERVICE, Node, PODS, SERVICES};
 use crate::machine::cgroup::Hierarchies;
 use crate::machine::requirements::network_plugins;
 use crate::machine::{mounts, network, shared};
-use crate::programs::certificates::CertificateAuthority;
+use crate::programs::certificates::{ADMINISTRATORS, CertificateAuthority};
 use crate::programs::control_plane::{is_listening, volumes};
 use crate::programs::daemon::{Daemon, Started};
 use crate::programs::images::{PodImage, ctr};
@@ -25,6 +25,7 @@ pub struct NodePrograms {
     containerd: Daemon,
     kubelet: Daemon,
     proxy: Daemon,
+    network_policy: Daemon,
     storage: Daemon,
 }
 
@@ -42,6 +43,7 @@ impl NodePrograms {
             containerd: containerd(node, image)?,
             kubelet: kubelet(node, ca)?,
             proxy: proxy(node, ca)?,
+            network_policy: network_policy(node, ca)?,
             storage: storage(node),
         })
     }
@@ -77,12 +79,19 @@ impl NodePrograms {
             self.kubelet.ensure(layout, hierarchies)?;
         }
         self.storage.ensure(layout, hierarchies)?;
+        self.network_policy.ensure(layout, hierarchies)?;
         Ok(started)
     }
 
     /// Returns all daemons of the node.
-    pub fn daemons(&self) -> [&Daemon; 4] {
-        [&self.containerd, &self.kubelet, &self.proxy, &self.storage]
+    pub fn daemons(&self) -> [&Daemon; 5] {
+        [
+            &self.containerd,
+            &self.kubelet,
+            &self.proxy,
+            &self.network_policy,
+            &self.storage,
+        ]
     }
 }
 
@@ -321,6 +330,18 @@ fn proxy(node: &Node, ca: &CertificateAuthority) -> Result<Daemon> {
         vec![program, format!("--config={}", path.display())],
         config,
     ))
+}
+
+fn network_policy(node: &Node, ca: &CertificateAuthority) -> Result<Daemon> {
+    let name = "network-policy";
+    let kubeconfig = ca.kubeconfig(name, ADMINISTRATORS, CONTROL_PLANE.into())?;
+    let command = vec![
+        node.layout.program(name).display().to_string(),
+        format!("-kubeconfig={}", kubeconfig.display()),
+        format!("-node={}", node.name),
+        format!("-services={SERVICES}"),
+    ];
+    Ok(daemon(node, name, command, String::new()))
 }
 
 fn storage(node: &Node) -> Daemon {
