@@ -21,7 +21,11 @@ pub const SECRET_ACCESS_KEY: &str = "secretAccessKey";
 pub const ACCOUNT_KEY: &str = "accountKey";
 /// Secret key of the Google service account key, in JSON format.
 pub const SERVICE_ACCOUNT_KEY: &str = "serviceAccountKey";
+/// Optional Secret key with `USER:PASSWORD` for the HTTP proxy.
+pub const PROXY_CREDENTIALS: &str = "proxyCredentials";
 
+/// Excludes credentials, because every user can read a BackupStore.
+const PROXY_URL: &str = r"^http://([-.a-zA-Z0-9]+|\[[:0-9a-fA-F]+\]):[0-9]{1,5}/?$";
 const PREFIX: &str = r"^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$";
 
 /// Derives the password of the repository `namespace/name`: the hex-encoded HMAC-SHA256 of that
@@ -57,6 +61,10 @@ pub fn password_of(repository: &str, store_password: &[u8]) -> String {
         .message("spec: exactly one of s3, gcs, azure and claimName must be set"),
     validation = Rule::new("!has(self.azure) || !has(self.azure.identity) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith('https://')")
         .message("spec.azure.endpoint must use https if identity is set, to protect the access token"),
+    validation = Rule::new("!has(self.s3) || !has(self.s3.proxyURL) || !has(self.s3.endpoint) || self.s3.endpoint.startsWith('https://')")
+        .message("spec.s3.endpoint must use https if proxyURL is set"),
+    validation = Rule::new("!has(self.azure) || !has(self.azure.proxyURL) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith('https://')")
+        .message("spec.azure.endpoint must use https if proxyURL is set"),
     validation = Rule::new("!has(self.azure) || !has(self.perNamespaceCredentials) || !self.perNamespaceCredentials")
         .message("spec.perNamespaceCredentials is not supported for Azure. Create a BackupStore for each tenant"),
     validation = Rule::new("has(self.s3) ? has(oldSelf.s3) && self.s3.bucket == oldSelf.s3.bucket && self.s3.prefix == oldSelf.s3.prefix : has(self.gcs) ? has(oldSelf.gcs) && self.gcs.bucket == oldSelf.gcs.bucket && self.gcs.prefix == oldSelf.gcs.prefix : has(self.azure) ? has(oldSelf.azure) && self.azure.account == oldSelf.azure.account && self.azure.container == oldSelf.azure.container && self.azure.prefix == oldSelf.azure.prefix : has(self.claimName) && has(oldSelf.claimName) && self.claimName == oldSelf.claimName")
@@ -223,6 +231,16 @@ impl StoreLocation {
         }
     }
 
+    /// Returns the URL of the HTTP proxy for this location.
+    pub fn proxy_url(&self) -> Option<&str> {
+        match self {
+            Self::S3(it) => it.proxy_url.as_deref(),
+            Self::Gcs(it) => it.proxy_url.as_deref(),
+            Self::Azure(it) => it.proxy_url.as_deref(),
+            Self::Claim => None,
+        }
+    }
+
     /// Returns the audience of the backup pod's ServiceAccount token if workload identity is used.
     /// The chart's admission policy must allow the same audiences.
     pub fn audience(&self) -> Option<String> {
@@ -261,6 +279,12 @@ pub struct S3 {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "-----BEGIN CERTIFICATE-----"))]
     pub ca_bundle: Option<String>,
+    /// URL of an HTTP proxy for the store and its token service, for example
+    /// `http://proxy.example:3128`. The proxy must support `CONNECT`. Credentials for the proxy
+    /// go into the key `proxyCredentials` of the Secret, as `USER:PASSWORD`. Defaults to none.
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "proxyURL")]
+    #[schemars(length(max = 300), regex(pattern = PROXY_URL))]
+    pub proxy_url: Option<String>,
     /// Authenticates with workload identity instead of access keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
@@ -294,6 +318,12 @@ pub struct Gcs {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https://"))]
     pub endpoint: Option<String>,
+    /// URL of an HTTP proxy for the store and its token service, for example
+    /// `http://proxy.example:3128`. The proxy must support `CONNECT`. Credentials for the proxy
+    /// go into the key `proxyCredentials` of the Secret, as `USER:PASSWORD`. Defaults to none.
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "proxyURL")]
+    #[schemars(length(max = 300), regex(pattern = PROXY_URL))]
+    pub proxy_url: Option<String>,
     /// Authenticates with workload identity federation instead of a service account key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<GcsIdentity>,
@@ -355,6 +385,12 @@ pub struct Azure {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"))]
     pub endpoint: Option<String>,
+    /// URL of an HTTP proxy for the store and its token service, for example
+    /// `http://proxy.example:3128`. The proxy must support `CONNECT`. Credentials for the proxy
+    /// go into the key `proxyCredentials` of the Secret, as `USER:PASSWORD`. Defaults to none.
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "proxyURL")]
+    #[schemars(length(max = 300), regex(pattern = PROXY_URL))]
+    pub proxy_url: Option<String>,
     /// Authenticates with workload identity instead of an account key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<AzureIdentity>,

@@ -78,6 +78,12 @@ spec:
                     maxLength: 253
                     pattern: ^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$
                     type: string
+                  proxyURL:
+                    description: URL of an HTTP proxy for the store and its token service, for example `http://proxy.example:3128`. The proxy must support `CONNECT`. Credentials for the proxy go into the key `proxyCredentials` of the Secret, as `USER:PASSWORD`. Defaults to none.
+                    maxLength: 300
+                    nullable: true
+                    pattern: ^http://([-.a-zA-Z0-9]+|\[[:0-9a-fA-F]+\]):[0-9]{1,5}/?$
+                    type: string
                 required:
                 - account
                 - container
@@ -210,6 +216,12 @@ spec:
                     description: Path prefix for all objects, for example `backlot/production`. Empty by default. Immutable.
                     maxLength: 253
                     pattern: ^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$
+                    type: string
+                  proxyURL:
+                    description: URL of an HTTP proxy for the store and its token service, for example `http://proxy.example:3128`. The proxy must support `CONNECT`. Credentials for the proxy go into the key `proxyCredentials` of the Secret, as `USER:PASSWORD`. Defaults to none.
+                    maxLength: 300
+                    nullable: true
+                    pattern: ^http://([-.a-zA-Z0-9]+|\[[:0-9a-fA-F]+\]):[0-9]{1,5}/?$
                     type: string
                 required:
                 - bucket
@@ -379,6 +391,12 @@ spec:
                     maxLength: 253
                     pattern: ^([-_a-zA-Z0-9][-._a-zA-Z0-9]*/?)*$
                     type: string
+                  proxyURL:
+                    description: URL of an HTTP proxy for the store and its token service, for example `http://proxy.example:3128`. The proxy must support `CONNECT`. Credentials for the proxy go into the key `proxyCredentials` of the Secret, as `USER:PASSWORD`. Defaults to none.
+                    maxLength: 300
+                    nullable: true
+                    pattern: ^http://([-.a-zA-Z0-9]+|\[[:0-9a-fA-F]+\]):[0-9]{1,5}/?$
+                    type: string
                   region:
                     default: us-east-1
                     description: Region of the bucket. Defaults to `us-east-1`.
@@ -411,6 +429,10 @@ spec:
               rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.claimName)].exists_one(is, is)'
             - message: spec.azure.endpoint must use https if identity is set, to protect the access token
               rule: '!has(self.azure) || !has(self.azure.identity) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith(''https://'')'
+            - message: spec.s3.endpoint must use https if proxyURL is set
+              rule: '!has(self.s3) || !has(self.s3.proxyURL) || !has(self.s3.endpoint) || self.s3.endpoint.startsWith(''https://'')'
+            - message: spec.azure.endpoint must use https if proxyURL is set
+              rule: '!has(self.azure) || !has(self.azure.proxyURL) || !has(self.azure.endpoint) || self.azure.endpoint.startsWith(''https://'')'
             - message: spec.perNamespaceCredentials is not supported for Azure. Create a BackupStore for each tenant
               rule: '!has(self.azure) || !has(self.perNamespaceCredentials) || !self.perNamespaceCredentials'
             - message: 'spec: the storage location is immutable, because it may contain backups. Create a new BackupStore'

@@ -2,7 +2,7 @@
 //! and mounts only the required keys of the store's Secret.
 
 use backlot_api::BackupStore;
-use backlot_api::backup_store::{Mask, PASSWORD};
+use backlot_api::backup_store::{Mask, PASSWORD, PROXY_CREDENTIALS};
 use backlot_api::database::Placement;
 use backlot_api::job::{self, Job, Task};
 use backlot_api::labels::{JOB, MANAGED_BY, MANAGED_BY_VALUE, MOVER, NAME, STORE};
@@ -120,7 +120,8 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
         Task::Verify(..) | Task::CheckPresence(..) | Task::List(_) => true,
     };
     let password = matches!(task, Task::List(_)).then_some(&PASSWORD);
-    let entries = place.credentials().iter().chain(password);
+    let proxy = place.proxy_url().map(|_| &PROXY_CREDENTIALS);
+    let entries = place.credentials().iter().chain(password).chain(proxy);
     let items: Vec<_> = entries
         .map(|key| json!({"key": key, "path": key}))
         .collect();

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use backlot_api::backup_store::{
-    ACCESS_KEY_ID, ACCOUNT_KEY, Azure, Gcs, S3, SECRET_ACCESS_KEY, SERVICE_ACCOUNT_KEY,
+    ACCESS_KEY_ID, ACCOUNT_KEY, Azure, Gcs, PROXY_CREDENTIALS, S3, SECRET_ACCESS_KEY,
+    SERVICE_ACCOUNT_KEY,
 };
 use backlot_api::job::TOKEN;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
@@ -15,7 +16,7 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{ObjectStore, RetryConfig};
 
 use super::federation::Federation;
-use super::http::Client;
+use super::http::{Client, Proxy};
 
 /// Reads the key `name` of the store's Secret, which is mounted at `folder`.
 ///
@@ -34,6 +35,13 @@ pub fn credential(folder: &Path, name: &str) -> Result<String> {
     Ok(text.trim_ascii().to_owned())
 }
 
+fn proxy<'a>(url: Option<&'a str>, folder: &Path) -> Option<Proxy<'a>> {
+    Some(Proxy {
+        url: url?,
+        credentials: credential(folder, PROXY_CREDENTIALS).ok(),
+    })
+}
+
 fn retry() -> RetryConfig {
     RetryConfig {
         retry_timeout: Duration::from_mins(2),
@@ -42,6 +50,7 @@ fn retry() -> RetryConfig {
 }
 
 pub(super) fn s3(s3: &S3, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
+    let proxy = proxy(s3.proxy_url.as_deref(), folder);
     let mut bucket = AmazonS3Builder::new()
         .with_bucket_name(&s3.bucket)
         .with_region(&s3.region)
@@ -49,7 +58,7 @@ pub(super) fn s3(s3: &S3, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true)
         .with_retry(retry())
-        .with_http_connector(Client::new(s3.ca_bundle.as_deref())?);
+        .with_http_connector(Client::new(s3.ca_bundle.as_deref(), proxy)?);
     if let Some(endpoint) = &s3.endpoint {
         bucket = bucket.with_endpoint(endpoint.trim_end_matches('/'));
     }
@@ -70,11 +79,12 @@ pub(super) fn s3(s3: &S3, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
 }
 
 pub(super) fn azure(azure: &Azure, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
+    let proxy = proxy(azure.proxy_url.as_deref(), folder);
     let mut container = MicrosoftAzureBuilder::new()
         .with_account(&azure.account)
         .with_container_name(&azure.container)
         .with_retry(retry())
-        .with_http_connector(Client::new(None)?);
+        .with_http_connector(Client::new(None, proxy)?);
     if let Some(endpoint) = &azure.endpoint {
         container = container.with_endpoint(endpoint.trim_end_matches('/').to_owned());
     }
@@ -98,7 +108,7 @@ pub(super) fn gcs(gcs: &Gcs, folder: &Path) -> Result<Arc<dyn ObjectStore>> {
         .endpoint
         .as_deref()
         .unwrap_or("https://storage.googleapis.com");
-    let client = Client::new(None)?;
+    let client = Client::new(None, proxy(gcs.proxy_url.as_deref(), folder))?;
     let bucket = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&gcs.bucket)
         .with_base_url(endpoint.trim_end_matches('/'))

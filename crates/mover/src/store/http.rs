@@ -10,11 +10,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use futures::future::BoxFuture;
+use http::{HeaderValue, Uri};
 use http_body_util::BodyExt as _;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::{self, connect};
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
@@ -22,18 +26,25 @@ use object_store::client::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use tokio::net::TcpStream;
+use tower::ServiceExt as _;
 
 /// Timeout for one request, enough for a 32 MiB restic pack file at 1 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Clone, Debug)]
-pub(super) struct Client(
-    legacy::Client<HttpsConnector<connect::HttpConnector<Resolver>>, HttpRequestBody>,
-);
+pub(super) struct Client(legacy::Client<HttpsConnector<Transport>, HttpRequestBody>);
+
+/// An HTTP proxy that tunnels connections with `CONNECT` (RFC 9110, section 9.3.6).
+pub(super) struct Proxy<'a> {
+    pub(super) url: &'a str,
+    /// `USER:PASSWORD` for basic authentication.
+    pub(super) credentials: Option<String>,
+}
 
 impl Client {
     /// Creates a client that trusts `ca_bundle` (PEM), or else the public CAs.
-    pub(super) fn new(ca_bundle: Option<&str>) -> Result<Self> {
+    pub(super) fn new(ca_bundle: Option<&str>, proxy: Option<Proxy<'_>>) -> Result<Self> {
         let mut roots = rustls::RootCertStore::empty();
         match ca_bundle {
             Some(pem) => {
@@ -57,7 +68,13 @@ impl Client {
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(Duration::from_secs(10)));
         let https = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let https = https.https_or_http().enable_http1().wrap_connector(tcp);
+        let (https, transport) = match proxy {
+            None => (https.https_or_http(), Transport::Direct(tcp)),
+            // The proxy resolves the host name. Metadata services do not use TLS, so requiring it
+            // keeps them unreachable.
+            Some(proxy) => (https.https_only(), Transport::through(proxy, tcp)?),
+        };
+        let https = https.enable_http1().wrap_connector(transport);
         Ok(Self(
             legacy::Client::builder(TokioExecutor::new()).build(https),
         ))
@@ -73,12 +90,7 @@ impl HttpConnector for Client {
 #[async_trait::async_trait]
 impl HttpService for Client {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // An IP address in the URL bypasses the resolver, so check it here.
-        let host = request.uri().host().unwrap_or_default();
-        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
-            check_address(address)
-                .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        }
+        check_host(request.uri()).map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let exchange = async {
             let response = self.0.request(request).await;
             let response =
@@ -90,6 +102,52 @@ impl HttpService for Client {
         };
         let result = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
         result.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?
+    }
+}
+
+type Tcp = connect::HttpConnector<Resolver>;
+
+/// Opens the connections that carry TLS or plain HTTP.
+#[derive(Clone, Debug)]
+enum Transport {
+    Direct(Tcp),
+    Proxied(Box<Tunnel<Tcp>>),
+}
+
+impl Transport {
+    fn through(proxy: Proxy<'_>, tcp: Tcp) -> Result<Self> {
+        let url = proxy.url.parse().context("proxyURL")?;
+        check_host(&url)?;
+        let mut tunnel = Tunnel::new(url, tcp);
+        if let Some(credentials) = proxy.credentials {
+            let mut header =
+                HeaderValue::try_from(format!("Basic {}", BASE64.encode(credentials)))?;
+            header.set_sensitive(true);
+            tunnel = tunnel.with_auth(header);
+        }
+        Ok(Self::Proxied(Box::new(tunnel)))
+    }
+}
+
+impl tower::Service<Uri> for Transport {
+    type Response = TokioIo<TcpStream>;
+    type Error = anyhow::Error;
+    type Future = BoxFuture<'static, Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, destination: Uri) -> Self::Future {
+        let transport = self.clone();
+        Box::pin(async move {
+            match transport {
+                Self::Direct(tcp) => Ok(tcp.oneshot(destination).await?),
+                Self::Proxied(tunnel) => tunnel.oneshot(destination).await.context(
+                    "cannot connect through the proxy; check proxyURL and proxyCredentials",
+                ),
+            }
+        })
     }
 }
 
@@ -114,6 +172,12 @@ impl tower::Service<connect::dns::Name> for Resolver {
             Ok(found.into_iter())
         })
     }
+}
+
+/// Checks an IP address in a URL, which bypasses the resolver.
+fn check_host(url: &Uri) -> io::Result<()> {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host.parse().map_or(Ok(()), check_address)
 }
 
 /// Rejects addresses that can reach a cloud metadata service: all link-local addresses, Alibaba

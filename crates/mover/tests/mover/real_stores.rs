@@ -107,6 +107,7 @@ fn serve_s3(directory: &TempDir) -> (Server, S3) {
         region: "us-east-1".into(),
         endpoint: Some(format!("https://localhost:{}", address.port())),
         ca_bundle: Some(own.cert.pem()),
+        proxy_url: None,
         identity: None,
     };
     (start(&mut server, address), s3)
@@ -170,6 +171,31 @@ fn backups_and_logs_go_through_s3_over_tls() {
         list_error(&store(&fixture, &S3 { endpoint, ..s3 }, "key"))
             .contains("link-local or metadata service address")
     );
+}
+
+#[test]
+#[ignore = "needs versitygw and tinyproxy"]
+fn backups_and_logs_go_through_an_authenticating_proxy() {
+    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let (_server, mut s3) = serve_s3(&directory);
+    let (address, settings) = (free_address(), directory.path().join("proxy.conf"));
+    let port = address.port();
+    let text = format!("Listen 127.0.0.1\nPort {port}\nBasicAuth mover secret\n");
+    std::fs::write(&settings, text).unwrap();
+    let _proxy = start(Command::new("tinyproxy").arg("-dc").arg(settings), address);
+    s3.proxy_url = Some(format!("http://{address}"));
+    let store = |fixture: &Fixture, credentials| {
+        let keys = [
+            ("accessKeyId", "id"),
+            ("secretAccessKey", "key"),
+            ("proxyCredentials", credentials),
+        ];
+        open(fixture, &StoreLocation::S3(s3.clone()), &directory, &keys)
+    };
+    fixture.store = store(&fixture, "mover:secret");
+    exercise_store(&fixture);
+    let error = list_error(&store(&fixture, "mover:wrong"));
+    assert!(error.contains("check proxyURL"), "{error}");
 }
 
 /// Serves one AWS STS request with the S3 server's keys, and returns the request head.
@@ -257,6 +283,7 @@ fn backups_and_logs_go_through_azure() {
         container: "vault".into(),
         prefix: "backlot/test".into(),
         endpoint: Some(format!("http://{address}/acme")),
+        proxy_url: None,
         identity: None,
     });
     fixture.store = open(&fixture, &place, &directory, &[("accountKey", &key)]);
@@ -338,6 +365,7 @@ fn backups_and_logs_go_through_gcs_with_a_key_or_a_token_of_the_pod() {
         bucket: "vault".into(),
         prefix: "backlot/test".into(),
         endpoint: endpoint.clone(),
+        proxy_url: None,
         identity: None,
     };
     let key = Command::new("openssl")
@@ -387,6 +415,7 @@ fn a_token_of_the_pod_is_exchanged_for_one_of_azure() {
         container: "vault".into(),
         prefix: String::new(),
         endpoint: endpoint.clone(),
+        proxy_url: None,
         identity: Some(AzureIdentity {
             tenant_id: "tenant".into(),
             client_id: "keeper".into(),
