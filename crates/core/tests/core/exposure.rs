@@ -361,6 +361,10 @@ fn each_service_gets_a_tls_route_until_the_gateway_is_replaced() {
             .contains("TLSRoute orders does not exist yet")
     );
     world.objects.tls_routes = Some(vec![]);
+    // A missing Service may be one whose name another owner holds.
+    world.objects.services.clear();
+    world.step();
+    assert_eq!(world.objects.tls_routes.as_ref().unwrap().len(), 0);
     world.settle_with_crashes(1);
     let answer = |world: &mut World, status: &str| {
         let conditions = ["Accepted", "ResolvedRefs"].map(|kind| {

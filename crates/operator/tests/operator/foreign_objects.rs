@@ -125,6 +125,14 @@ async fn a_users_service_of_our_name_is_not_overwritten() {
     );
     // The Service would route clients to another application.
     assert_eq!(world.condition(NAME, "Ready").0, "False");
+    let binding = |world: &World| world.server.get::<Secret>(NAMESPACE, "orders-binding");
+    assert!(binding(&world).is_none());
+    world
+        .server
+        .delete::<Service>(NAMESPACE, NAME, None)
+        .unwrap();
+    world.settle().await;
+    assert!(binding(&world).is_some());
 }
 
 #[tokio::test(start_paused = true)]

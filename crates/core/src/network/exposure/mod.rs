@@ -120,11 +120,20 @@ pub(crate) fn advertised(
 }
 
 /// The addresses for binding Secrets: internal and, while the Database is exposed, external.
+///
+/// Returns `None` until the Database has its own Services. If another owner holds one of their
+/// names, clients would send it their password.
 pub(crate) fn addresses(
     snapshot: &Snapshot,
     desired: &Desired,
     groups: &[GroupStatus],
 ) -> Option<(Addresses, Option<Addresses>)> {
+    let name = &desired.name;
+    let proxies = desired.proxies();
+    let proxies = proxies.map(|proxy| names::proxy_service(name, &proxy.name));
+    for service in proxies.chain([names::service(name), names::members_service(name)]) {
+        named(&snapshot.objects.services, &service)?;
+    }
     let members: Vec<_> = client_members(desired, groups)
         .iter()
         .map(|(_, it)| &*it.name)
