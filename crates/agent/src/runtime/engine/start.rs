@@ -32,6 +32,8 @@ use crate::runtime::{Runtime, base_env, disk};
 const KILL_SECONDS: u64 = 10;
 /// Stop reason: the engine is unresponsive.
 pub const HUNG: &str = "health checks reported the engine as hung three times";
+/// Reason for restarting an engine that does not finish starting.
+pub const START_TIMEOUT: &str = "the engine did not finish starting within the startup timeout (startup.maxSeconds in the image's manifest)";
 /// Maximum duration of each stop step for a hung engine, which is unlikely to exit cleanly.
 const HUNG_SECONDS: u32 = 5;
 /// Default delay, in seconds, before a `clone` verb that has not finished is called again.
@@ -364,7 +366,14 @@ impl Runtime {
         }
     }
 
-    async fn record_failed_start(&self, used: &Values, message: String, is_interrupted: bool) {
+    /// Records a failed start with the settings `used`. An interrupted start is weak evidence
+    /// against them.
+    pub(super) async fn record_failed_start(
+        &self,
+        used: &Values,
+        message: String,
+        is_interrupted: bool,
+    ) {
         self.update_last_good(|last_good, desired| {
             if is_interrupted {
                 last_good.record_interruption(used, desired, message);

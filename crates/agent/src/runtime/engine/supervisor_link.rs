@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use backlot_member::back_off;
-use backlot_member::last_good::LastGood;
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::log_event::LogEvent;
 use backlot_standard::status::{Blocked, EngineExit};
@@ -31,6 +30,7 @@ use crate::protocol::{Ended, Hello, Lines, Running, ToRuntime, ToSupervisor, enc
 use crate::runtime::Runtime;
 use crate::runtime::disk;
 use crate::runtime::engine::OTHER_SETTINGS;
+use crate::runtime::engine::start::{HUNG, START_TIMEOUT};
 use crate::runtime::state::{DEPOSED, Session};
 use crate::runtime::verb::secrets;
 
@@ -323,15 +323,17 @@ fn record_exit(runtime: &Rc<Runtime>, ended: Ended) {
             reason: BlockReason::StartFailed.to_string(),
             message: why.clone(),
         });
-        Some((session.sent_settings, why))
+        // A setting can make the engine exit or hang. It does not explain a hanging volume.
+        let is_interrupted =
+            restart_reason.is_some_and(|why| ![HUNG, START_TIMEOUT].contains(&why));
+        Some((session.sent_settings, why, is_interrupted))
     });
-    if let Some((with, why)) = failed_start {
+    if let Some((with, why, is_interrupted)) = failed_start {
         let runtime = runtime.clone();
         tokio::task::spawn_local(async move {
-            let note = |last_good: &mut LastGood, desired: &_| {
-                last_good.record_failure(&with, desired, why);
-            };
-            runtime.update_last_good(note).await;
+            runtime
+                .record_failed_start(&with, why, is_interrupted)
+                .await;
         });
     }
     // Cancel verbs that depend on the crashed engine.

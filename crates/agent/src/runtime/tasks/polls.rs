@@ -13,7 +13,7 @@ use backlot_standard::verb::{Lane, Verb};
 
 use crate::log::{self, Level};
 use crate::runtime::Runtime;
-use crate::runtime::engine::start::HUNG;
+use crate::runtime::engine::start::{HUNG, START_TIMEOUT};
 use crate::runtime::image::Image;
 use crate::runtime::state::{Observed, State, Symptom};
 use crate::runtime::tasks::hangs;
@@ -319,9 +319,7 @@ fn record_health(
         if state.engine.hung_polls >= HUNG_POLLS && has_hung {
             state.engine.restart_reason = Some(HUNG);
         } else if late && !hung {
-            state.engine.restart_reason = Some(
-                "the engine did not finish starting within the startup timeout (startup.maxSeconds in the image's manifest)",
-            );
+            state.engine.restart_reason = Some(START_TIMEOUT);
         }
         true
     })
