@@ -166,12 +166,10 @@ fn main() -> ExitCode {
     } = Arguments::parse();
     match command {
         Command::Completion { shell } => {
-            clap_complete::generate(
-                shell,
-                &mut Arguments::command(),
-                "backlot",
-                &mut std::io::stdout(),
-            );
+            // The generator panics if it cannot write, for example to a closed pipe.
+            let mut script = vec![];
+            clap_complete::generate(shell, &mut Arguments::command(), "backlot", &mut script);
+            print!("{}", String::from_utf8_lossy(&script));
             ExitCode::SUCCESS
         }
         Command::RestoreLog(arguments) => restore_log::run(&arguments),

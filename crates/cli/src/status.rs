@@ -15,6 +15,7 @@ use serde::Serialize;
 use crate::cluster::find;
 use crate::diagnostics::ShowArguments;
 use crate::table::table;
+use crate::terminal::single_line;
 
 /// The data that `backlot status` displays.
 #[derive(Serialize)]
@@ -74,10 +75,8 @@ fn text(overview: &Overview, wide: bool) -> String {
         .summary
         .as_deref()
         .unwrap_or("not yet reconciled by the operator");
-    let mut text = format!(
-        "{name}   {} {version}   {summary}\n",
-        database.spec.class_name
-    );
+    let class = &database.spec.class_name;
+    let mut text = single_line(&format!("{name}   {class} {version}   {summary}")) + "\n";
     if status.observed_generation < database.metadata.generation {
         text +=
             "The latest spec change has not been reconciled yet; this status may be outdated.\n";
@@ -125,7 +124,7 @@ fn text(overview: &Overview, wide: bool) -> String {
     });
     let warnings = status.warnings.iter().map(warning_line);
     let history = operations.chain(change).chain(backup);
-    let lines: Vec<_> = history.chain(warnings).collect();
+    let lines: Vec<_> = history.chain(warnings).map(|it| single_line(&it)).collect();
     if !lines.is_empty() {
         let _ = writeln!(text, "{}\n", lines.join("\n"));
     }

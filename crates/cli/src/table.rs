@@ -4,6 +4,8 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
+use crate::terminal::single_line;
+
 /// The `--output` option.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Output {
@@ -43,7 +45,9 @@ pub fn table<'a>(
 ) -> String {
     let header = header.as_ref();
     let mut all: Vec<Vec<String>> = vec![header.iter().map(|it| it.to_uppercase()).collect()];
-    all.extend(rows.into_iter().map(Into::into));
+    for row in rows {
+        all.push(row.into().iter().map(|cell| single_line(cell)).collect());
+    }
     let width = |column: usize| all.iter().map(|row| row[column].chars().count()).max();
     let widths: Vec<_> = (0..header.len()).filter_map(width).collect();
     let line = |row: &Vec<String>| {
@@ -63,4 +67,13 @@ pub fn display_value(value: &serde_json::Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_cell_cannot_add_a_row() {
+        let table = super::table(["message"], [["failed\nReady True".to_owned()]]);
+        assert_eq!(table, "MESSAGE\nfailed\\nReady True\n");
+    }
 }

@@ -53,6 +53,11 @@ pub fn escape(text: &str) -> String {
     escaped
 }
 
+/// Writes line breaks as `\n`, so that a tenant's text cannot imitate further lines of the output.
+pub fn single_line(text: &str) -> String {
+    text.trim_end().replace('\n', "\\n")
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
