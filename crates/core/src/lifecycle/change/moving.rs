@@ -14,6 +14,7 @@ use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt as _;
 
 use super::misplacement::{Misplacement, claims, misplacement};
 use super::turns::{sort_for_restart, window_is_closed};
@@ -273,18 +274,19 @@ fn first_unhealthy<'a>(group: &'a Group<'_>) -> Option<&'a str> {
 /// Returns the replacement of the member `name` if it would have to move again, and no record shows
 /// what was requested for it. Its own replacement would be the same, without end.
 fn altered_replacement<'a>(group: &'a Group<'_>, name: &str) -> Option<&'a str> {
-    let start_time = group.change(ChangeKind::Move, name)?.start_time.as_ref()?;
-    let is_altered = |claim: &&PersistentVolumeClaim| {
-        claim.metadata.creation_timestamp.as_ref() >= Some(start_time)
-            && ClaimRequest::of(claim).is_none()
-    };
-    let mut others = group.record.members.iter().filter(|it| it.name != name);
-    let replacement = others.find(|member| {
-        let why = misplacement(group, member);
-        matches!(why, Some(Misplacement::Class(_) | Misplacement::Size(_)))
-            && claims(group, member).iter().any(is_altered)
-    });
-    Some(&replacement?.name)
+    // The replacement has the newest claims. The move's start time cannot identify them, because it
+    // comes from the operator's clock.
+    let mut others = vec![];
+    for member in group.record.members.iter().filter(|it| it.name != name) {
+        let created = claims(group, member).first()?.creation_timestamp();
+        others.push((created, member));
+    }
+    let (_, replacement) = others.into_iter().max_by_key(|it| it.0.clone())?;
+    let why = misplacement(group, replacement);
+    let lacks_request = |claim: &&PersistentVolumeClaim| ClaimRequest::of(claim).is_none();
+    let is_altered = matches!(why, Some(Misplacement::Class(_) | Misplacement::Size(_)))
+        && claims(group, replacement).iter().any(lacks_request);
+    is_altered.then_some(&replacement.name)
 }
 
 /// Marks a member that is moving to new volumes as leaving, once its replacement member is healthy.
