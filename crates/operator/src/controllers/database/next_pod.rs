@@ -67,28 +67,22 @@ pub(crate) async fn blocker(
             return Ok(reasons.pop().flatten());
         }
     }
-    if update == PodUpdate::ReplaceOnlyMember
-        && !has_suitable_node(client, &pods, &running, next).await?
-    {
-        return Ok(Some(
-            "no node has the labels, taints and size that the new pod needs, and no other \
-             member could serve while it waits. Correct spec.resources or spec.placement, or add \
-             such a node first"
-                .to_owned(),
-        ));
+    if update == PodUpdate::ReplaceOnlyMember {
+        return lack_of_suitable_node(client, &pods, &running, next).await;
     }
     Ok(None)
 }
 
-/// Whether the labels, taints and size of any node allow the pod `next`. Other pods do not count.
-async fn has_suitable_node(
+/// Reports a problem if the labels, taints or size of every node exclude the pod `next`. Other pods
+/// do not count.
+async fn lack_of_suitable_node(
     client: &Client,
     pods: &Api<Pod>,
     running: &PodSpec,
     next: &Pod,
-) -> kube::Result<bool> {
+) -> kube::Result<Option<String>> {
     let Some(spec) = next.spec.as_ref().filter(|it| !runs_wherever(it, running)) else {
-        return Ok(true);
+        return Ok(None);
     };
     let selector = volume_locality::label_selector(&spec.node_selector.clone().unwrap_or_default());
     let selected = ListParams::default().labels(&selector);
@@ -105,11 +99,17 @@ async fn has_suitable_node(
             .iter()
             .any(|node| excluding_label_or_taint(node, spec).is_none())
     };
+    let reason = "no node has the labels, taints and size that the new pod needs, and no other \
+                  member could serve while it waits. Correct spec.resources or spec.placement, or \
+                  add such a node first";
     if nodes.is_empty() || is_accepted(spec) {
-        return Ok(!nodes.is_empty());
+        return Ok(nodes.is_empty().then(|| reason.to_owned()));
     }
-    let admitted = admitted_copy(pods, next).await.ok().and_then(|it| it.spec);
-    Ok(admitted.as_ref().is_some_and(is_accepted))
+    Ok(match admitted_copy(pods, next).await {
+        Ok(admitted) if admitted.spec.as_ref().is_some_and(is_accepted) => None,
+        Ok(_) => Some(reason.to_owned()),
+        Err(error) => Some(without_admission(reason, &error)),
+    })
 }
 
 /// Whether a pod with the spec `next` can run on every node that `running` can.
@@ -120,7 +120,8 @@ fn runs_wherever(next: &PodSpec, running: &PodSpec) -> bool {
         let is_default = (toleration.key.iter()).any(|key| key.starts_with("node.kubernetes.io/"));
         is_default || next.tolerations.iter().flatten().any(|it| it == toleration)
     };
-    next.node_selector == running.node_selector
+    let mut selector = next.node_selector.iter().flatten();
+    selector.all(|label| running.node_selector.iter().flatten().any(|it| it == label))
         && RESOURCES.into_iter().all(needs_no_more)
         && running.tolerations.iter().flatten().all(is_kept)
 }
@@ -241,11 +242,16 @@ async fn placement_conflict(pods: &Api<Pod>, node: &Node, pod: &Pod) -> Option<S
     let reason = excluding_label_or_taint(node, pod.spec.as_ref()?)?;
     match admitted_copy(pods, pod).await {
         Ok(admitted) => excluding_label_or_taint(node, &admitted.spec?),
-        Err(error) => Some(format!(
-            "{reason}. Changes by admission webhooks were not considered, because a dry run failed: {}",
-            describe(&error)
-        )),
+        Err(error) => Some(without_admission(&reason, &error)),
     }
+}
+
+/// Adds the failure of the dry run to a `reason` that admission might have removed.
+fn without_admission(reason: &str, error: &kube::Error) -> String {
+    format!(
+        "{reason}. Changes by admission webhooks were not considered, because a dry run failed: {}",
+        describe(error)
+    )
 }
 
 /// Returns `pod` as admission would change it.
