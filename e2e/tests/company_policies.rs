@@ -116,6 +116,8 @@ fn user_id_change_is_refused() -> Result<()> {
 }
 
 fn invalid_values_are_rejected() -> Result<()> {
+    // A parent chart passes its condition to a dependency as a value.
+    helm("template deploy/chart --set enabled=true")?;
     for value in [
         "imagePullSecrets[0].nam=regcred",
         "podDefaults.nodeSelectors.pool=data",

@@ -177,6 +177,16 @@ fn operator_token_cannot_modify_unmanaged_objects() -> Result<()> {
         ];
         refused(kubectl.run(&[&tried[..], AS_OPERATOR].concat()), expected)?;
     }
+    database.order("theirs", &json!({"restart": {}}))?;
+    let patch = missing_owner().to_string();
+    let tried = [
+        "patch",
+        "databaseoperation/theirs",
+        "--type=merge",
+        "-p",
+        &patch,
+    ];
+    refused(kubectl.run(&[&tried[..], AS_OPERATOR].concat()), "owners")?;
     kubectl.run(&["create", "secret", "generic", "theirs"])?;
     for tried in [
         ["delete", "secret", "theirs"].as_slice(),

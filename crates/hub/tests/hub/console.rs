@@ -305,6 +305,33 @@ async fn an_operation_is_created_once_and_never_by_a_link() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_members_are_not_offered_a_switchover_that_needs_a_majority() {
+    let world = World::new().await;
+    for (members, code, effect) in [(2, 400, "Writes stop"), (3, 303, "Writes pause")] {
+        let member = |it| json!({"name": format!("orders-{it}"), "ordinal": it, "state": "Joined"});
+        let members: Vec<_> = (0..members).map(member).collect();
+        let group = json!({"leader": "orders-0", "leaseMilliseconds": 2000, "members": members});
+        let edit = |it: &mut Database| {
+            let status = it.status.as_mut().unwrap();
+            status.leader = Some("orders-0".into());
+            status.groups = vec![from(group)];
+        };
+        world.server.edit_status("shop", "orders", edit).unwrap();
+        let send = |action: &str, fields: &str| {
+            let path = format!("/databases/east/shop/orders/{action}");
+            let request = as_user("dba", post(&path, "same-origin"));
+            let form = revision(&world) + fields;
+            let app = app(&world);
+            async move { call(app, request, &form).await }
+        };
+        let plan = send("restart", "&id=1").await.into_body();
+        assert!(plan.contains(effect), "{plan}");
+        let response = send("switch-over", "&id=2&apply=1").await;
+        assert_eq!(response.status(), code, "{}", response.body());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_single_cluster_lists_what_the_user_may_list_and_admits_when_it_is_outdated() {
     let world = World::new().await;
     let app = single_cluster(&world);
