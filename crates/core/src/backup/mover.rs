@@ -16,7 +16,7 @@ use kube::ResourceExt as _;
 use super::{BackupAction, Facts, Step, Subject};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
-use crate::model::{names, pods};
+use crate::model::{names, pods, untrusted};
 use crate::records::staging;
 
 /// The desired state of a mover pod, which runs a backup, restore or log archiving job.
@@ -95,7 +95,7 @@ pub(super) fn of_pod(pod: &Pod, now: Timestamp, start_error: Option<&str>) -> Jo
     let ended = ended.unwrap_or_default();
     let reported = ended
         .message
-        .and_then(|text| serde_json::from_str(&text).ok());
+        .and_then(|text| untrusted::decode(text.as_bytes()).ok());
     let outcome = reported.unwrap_or_else(|| {
         let why = status.reason.or(ended.reason).unwrap_or_default();
         Outcome::Failed(format!(

@@ -7,6 +7,7 @@ pub mod pods;
 pub mod quantity;
 pub mod snapshot;
 pub mod sources;
+pub mod untrusted;
 
 pub(crate) mod calendar;
 pub(crate) mod conditions;

@@ -465,6 +465,8 @@ fn stale_status_of_a_replaced_leader_does_not_count_as_healthy() {
     next.role.clone_from(&old.role);
     let election = next.election.as_mut().unwrap();
     (election.term, election.leader) = (election.term + 1, "orders-1".into());
+    let known_to_its_voter = Some(election.clone());
+    report(&mut snapshot, "orders-2").election = known_to_its_voter;
     let reported = condition_text(&snapshot, "Ready");
     assert!(reported.starts_with("False"), "{reported}");
     assert!(

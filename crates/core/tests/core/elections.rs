@@ -5,6 +5,7 @@ use backlot_core::planning::plan::Plan;
 use backlot_standard::manifest::DurabilityLevel;
 use serde_json::json;
 
+use crate::conditions::{reconciled, report};
 use crate::world::{NAME, Shape, World};
 
 fn leader(world: &World) -> (Option<String>, u64) {
@@ -44,6 +45,18 @@ fn elected_leader_is_routed_and_recorded() {
         later,
         "a returning member must not depose the leader"
     );
+}
+
+#[test]
+fn an_election_that_only_one_member_reports_is_not_recorded() {
+    let world = World::ready(Shape::Elected, json!({"members": 3}));
+    for winner in ["orders-0", "orders-2", "unknown"] {
+        let mut snapshot = world.snapshot();
+        let forged = report(&mut snapshot, "orders-2").election.as_mut().unwrap();
+        (forged.term, forged.leader) = (4_000_000_000_000, winner.into());
+        let group = reconciled(&snapshot).groups.swap_remove(0);
+        assert_eq!((group.leader, group.epoch), leader(&world));
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use backlot_core::model::untrusted;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
@@ -345,7 +346,7 @@ impl Peer {
         *cached_sender = Some(sender);
         drop(cached_sender);
         if status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| {
+            return untrusted::decode(&body).map_err(|error| {
                 lost(format!("invalid response from the member's agent: {error}"))
             });
         }
@@ -394,7 +395,7 @@ impl Peer {
                 Ok(Err(error)) => return lost(error.to_string()),
                 Ok(Ok(line)) => line,
             };
-            match serde_json::from_slice(&line) {
+            match untrusted::decode(&line) {
                 Ok(value) => take(value),
                 Err(error) => {
                     return lost(format!(

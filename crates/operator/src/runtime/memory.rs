@@ -17,6 +17,8 @@ use crate::agent_client::views::Views;
 const MAX_BACKOFF_EXPONENT: u32 = 6;
 /// Time within which a created object normally appears in the watch cache.
 const MAX_WATCH_LAG: Duration = Duration::from_secs(2);
+/// Maximum number of different warnings per [`WARNING_INTERVAL`].
+const MAX_WARNINGS: usize = 32;
 /// Minimum interval between two warnings with the same reason.
 const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
@@ -33,6 +35,8 @@ pub(crate) struct Memory {
     pub(crate) recently_created: RecentlyCreated,
     pub(crate) retries: Retries,
     pub(crate) warnings: Warnings,
+    /// Separate, because a member chooses their texts and could use up the limit.
+    pub(crate) image_warnings: Warnings,
     /// When each volume was first seen without a usable node.
     pub(crate) stranded: HashMap<String, Instant>,
 }
@@ -102,8 +106,10 @@ impl Warnings {
     pub(crate) fn is_due(&mut self, reason: &str) -> bool {
         self.0
             .retain(|_, published| published.elapsed() < WARNING_INTERVAL);
-        let is_due = !self.0.contains_key(reason);
-        self.0.entry(reason.to_owned()).or_insert_with(Instant::now);
+        let is_due = !self.0.contains_key(reason) && self.0.len() < MAX_WARNINGS;
+        if is_due {
+            self.0.insert(reason.to_owned(), Instant::now());
+        }
         is_due
     }
 }
@@ -111,6 +117,13 @@ impl Warnings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changing_the_text_does_not_avoid_the_rate_limit() {
+        let mut warnings = Warnings::default();
+        let published = (0..1000).filter(|it| warnings.is_due(&it.to_string()));
+        assert_eq!(published.count(), MAX_WARNINGS);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn warnings_are_rate_limited_per_reason() {

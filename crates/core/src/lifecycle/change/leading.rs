@@ -109,13 +109,22 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
 }
 
 /// Saves the winner of the latest leader election in the group's status.
+///
+/// The recorded term never decreases, so one forged report would hide all later elections. A second
+/// member must therefore confirm the result, unless no other member reports one.
 pub(super) fn record_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     if group.record.lease_milliseconds.is_none() {
         return;
     }
     let members = group.record.members.iter();
     let known = members.filter_map(|member| group.status(&member.name)?.election.as_ref());
-    let Some(newest) = known.max_by_key(|election| election.term) else {
+    let known: Vec<_> = known.collect();
+    let confirmed = known.iter().filter(|election| {
+        let result = (election.term, &election.leader);
+        let reports = known.iter().filter(|it| (it.term, &it.leader) == result);
+        reports.count() >= known.len().min(2)
+    });
+    let Some(newest) = confirmed.max_by_key(|election| election.term) else {
         return;
     };
     if newest.term <= next.epoch {

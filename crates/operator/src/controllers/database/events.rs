@@ -108,7 +108,7 @@ pub(crate) async fn publish_changes<A>(
     }
     let mut warnings = image_warnings(before, database);
     warnings.extend(volume_usage_warning(before, database));
-    warnings.retain(|it| operator.memory(key, |memory| memory.warnings.is_due(&it.note)));
+    warnings.retain(|it| operator.memory(key, |memory| memory.image_warnings.is_due(&it.note)));
     all.extend(warnings);
     for event_content in all {
         let object = database.object_ref(&());
