@@ -148,7 +148,7 @@ async fn dry_run_with_timeout(
             400 | 403 | 404 | 422 => DryRun::Refused(failure.message),
             _ => DryRun::Unanswered(failure.message),
         });
-    (address, result)
+    (address, result.bounded())
 }
 
 async fn dry_run(

@@ -14,8 +14,12 @@ use kube::core::{Selector, SelectorExt as _};
 
 use super::edit::{Edit, Values};
 use crate::fleet::query::Filter;
+use crate::fleet::summary::sanitize_line;
 use crate::model::reason::{Activity, stuck};
 use crate::model::{calendar, gates};
+
+/// The CRD limits a setting to 1,024 characters, each of up to four bytes.
+const MAX_VALUE_BYTES: usize = 4096;
 
 /// The sites (Kubernetes clusters) and their Databases, as known to the hub at one point in time.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +51,34 @@ pub enum DryRun {
     Refused(String),
     /// The dry run produced no result because of this error.
     Unanswered(String),
+}
+
+impl DryRun {
+    /// Limits the size of the result. A site controls its content, and the hub keeps it in memory
+    /// and in the rollout's status.
+    #[must_use]
+    pub fn bounded(self) -> Self {
+        match &self {
+            Self::Refused(message) => Self::Refused(sanitize_line(message)),
+            Self::Unanswered(message) => Self::Unanswered(sanitize_line(message)),
+            Self::Accepted {
+                before, version, ..
+            } => {
+                let versions = version.iter().chain(&before.version).cloned();
+                let settings = before.config.values().map(ToString::to_string);
+                if versions
+                    .chain(settings)
+                    .any(|it| it.len() > MAX_VALUE_BYTES)
+                {
+                    return Self::Refused(format!(
+                        "a current value is longer than {MAX_VALUE_BYTES} bytes and cannot be \
+                         saved for a rollback. Edit this Database directly"
+                    ));
+                }
+                self
+            }
+        }
+    }
 }
 
 impl Fleet {
@@ -195,4 +227,31 @@ impl<'a> Context<'a> {
 /// Whether the Database matches the selector. An invalid selector matches nothing.
 pub(super) fn has_labels(database: &FleetDatabase, selector: &LabelSelector) -> bool {
     Selector::try_from(selector.clone()).is_ok_and(|it| it.matches(database.labels()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_site_cannot_choose_the_size_of_a_dry_run() {
+        let accepted = |version: &str, setting: &str| DryRun::Accepted {
+            generation: 1,
+            before: Before {
+                config: [("a".to_owned(), setting.into())].into(),
+                ..Before::default()
+            },
+            version: Some(version.to_owned()),
+        };
+        assert_eq!(accepted("1", "b").bounded(), accepted("1", "b"));
+        let huge = "x".repeat(100_000);
+        for result in [
+            accepted(&huge, "b"),
+            accepted("1", &huge),
+            DryRun::Refused(huge.clone()),
+            DryRun::Unanswered(huge.clone()),
+        ] {
+            assert!(format!("{:?}", result.bounded()).len() < 400);
+        }
+    }
 }
