@@ -135,6 +135,9 @@ pub struct BackupRequest {
     pub name: String,
     /// Whether the backup was created by a schedule.
     pub is_scheduled: bool,
+    /// Whether a scheduled backup is taken ahead of its schedule.
+    #[serde(default)]
+    pub is_extra: bool,
     /// Name of the engine.
     pub engine: String,
     /// Version of the engine.

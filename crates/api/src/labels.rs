@@ -56,6 +56,8 @@ pub const AGENT: &str = "backlot.dev/agent";
 pub const REVISION: &str = "backlot.dev/revision";
 /// Marks a DatabaseBackup and its VolumeSnapshot as created by a schedule.
 pub const SCHEDULED: &str = "backlot.dev/scheduled";
+/// Marks a DatabaseBackup that the operator created ahead of its schedule.
+pub const EXTRA: &str = "backlot.dev/extra";
 /// On a restore verification Database: name of the Database whose backup it verifies.
 pub const VERIFIES: &str = "backlot.dev/verifies";
 /// On a backup or restore pod: the label identifies the job, and the annotation names the job's
@@ -65,6 +67,8 @@ pub const JOB: &str = "backlot.dev/job";
 pub const STORE: &str = "backlot.dev/store";
 /// Value of the [`NAME`] label on backup, restore and log archiver pods.
 pub const MOVER: &str = "backlot-mover";
+/// Value of the [`NAME`] label on the pod that lists a store's backups for an administrator.
+pub const BACKUP_LISTER: &str = "backlot-list-backups";
 /// Annotation of a VolumeSnapshot: metadata about its content, as JSON.
 pub const CONTENT: &str = "backlot.dev/content";
 /// Annotation of a VolumeSnapshot: a time by which the snapshot had been taken. The source member

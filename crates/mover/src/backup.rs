@@ -155,6 +155,7 @@ fn write(
         id: request.id.clone(),
         name: request.name.clone(),
         is_scheduled: request.is_scheduled,
+        is_extra: request.is_extra,
         cluster_uid: access.uid.clone(),
         engine: request.engine.clone(),
         version: request.version.clone(),

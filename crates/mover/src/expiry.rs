@@ -11,6 +11,7 @@ use jiff::Timestamp;
 
 use crate::log::Log;
 use crate::repository::{Depth, Repository, Snapshot};
+use crate::retention::Origin;
 use crate::{ClusterAccess, lease, retention};
 
 /// Repairs the repository and applies retention after a successful backup.
@@ -179,13 +180,17 @@ fn expired<'a>(
         pins_first && first.is_some_and(|it| it.record.id == backup.record.id)
     };
     let age = |it: &Snapshot| {
-        (
-            it.record.taken.completion_time.0,
-            it.record.is_scheduled && !is_first(it),
-        )
+        let origin = if !it.record.is_scheduled || is_first(it) {
+            Origin::Manual
+        } else if it.record.is_extra {
+            Origin::Extra
+        } else {
+            Origin::Scheduled
+        };
+        (it.record.taken.completion_time.0, origin)
     };
     // The entry for the present lets backups age while new ones fail.
-    let ages: Vec<_> = all.iter().map(age).chain([(now, false)]).collect();
+    let ages: Vec<_> = all.iter().map(age).chain([(now, Origin::Manual)]).collect();
     let stays = retention::kept(&ages, keep);
     // Recovery to the start of the period needs the last backup before it.
     let period_start = retention_start(request, now);

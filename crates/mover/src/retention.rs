@@ -5,38 +5,51 @@ use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
+/// Why a backup was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// A user requested it.
+    Manual,
+    /// The schedule was due.
+    Scheduled,
+    /// The operator took it ahead of the schedule, for example after a gap in the archived log. It
+    /// does not count against `last`, because a member can cause any number of these backups.
+    Extra,
+}
+
 /// Returns for each backup whether it is retained. Each entry of `backups` is a completion time and
-/// whether the backup was scheduled, oldest first.
+/// an origin, oldest first.
 ///
-/// The newest scheduled backup is always retained. A manual backup does not count against the
+/// The newest backup that is not manual is always retained. A manual backup does not count against the
 /// policy. It expires once it is older than all retained scheduled backups and than the period that
 /// `keep` covers.
-pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
-    type Period = fn(usize, Date) -> (i64, i64);
+pub fn kept(backups: &[(Timestamp, Origin)], keep: Retention) -> Vec<bool> {
+    type Period = fn(Date) -> (i64, i64);
     let rules: [(u32, Period); 4] = [
-        (keep.last.max(1), |index, _| {
-            (index.try_into().unwrap_or(0), 0)
-        }),
-        (keep.daily, |_, day| {
+        (1, |_| (0, 0)),
+        (keep.daily, |day| {
             (day.year().into(), day.day_of_year().into())
         }),
-        (keep.weekly, |_, day| {
+        (keep.weekly, |day| {
             (
                 day.iso_week_date().year().into(),
                 day.iso_week_date().week().into(),
             )
         }),
-        (keep.monthly, |_, day| {
-            (day.year().into(), day.month().into())
-        }),
+        (keep.monthly, |day| (day.year().into(), day.month().into())),
     ];
     let mut retained = vec![false; backups.len()];
+    let newest_first = || backups.iter().enumerate().rev();
+    let scheduled = newest_first().filter(|(_, it)| it.1 == Origin::Scheduled);
+    for (index, _) in scheduled.take(keep.last as usize) {
+        retained[index] = true;
+    }
     for (count, period) in rules {
-        let scheduled = backups.iter().enumerate().rev().filter(|(_, it)| it.1);
-        let of = |(index, it): (usize, &(Timestamp, bool))| {
-            (index, period(index, TimeZone::UTC.to_datetime(it.0).date()))
+        let automatic = newest_first().filter(|(_, it)| it.1 != Origin::Manual);
+        let of = |(index, it): (usize, &(Timestamp, Origin))| {
+            (index, period(TimeZone::UTC.to_datetime(it.0).date()))
         };
-        let mut newest: Vec<_> = scheduled.map(of).collect();
+        let mut newest: Vec<_> = automatic.map(of).collect();
         newest.dedup_by_key(|(_, period)| *period);
         for (index, _) in newest.into_iter().take(count as usize) {
             retained[index] = true;
@@ -44,7 +57,7 @@ pub fn kept(backups: &[(Timestamp, bool)], keep: Retention) -> Vec<bool> {
     }
     let oldest = retained.iter().position(|retained| *retained).unwrap_or(0);
     let newest = backups.last().map_or(0, |it| it.0.as_second());
-    for (index, (time, _)) in backups.iter().enumerate().filter(|(_, it)| !it.1) {
+    for (index, (time, _)) in newest_first().filter(|(_, it)| it.1 == Origin::Manual) {
         retained[index] = index >= oldest || newest - time.as_second() < span(keep);
     }
     retained
@@ -65,6 +78,7 @@ fn span(keep: Retention) -> i64 {
 mod tests {
     use proptest::prelude::*;
 
+    use super::Origin::{Extra, Manual, Scheduled};
     use super::*;
 
     /// Returns the time `hours` hours after 00:00 UTC on a fixed Monday.
@@ -75,7 +89,7 @@ mod tests {
 
     #[test]
     fn default_retains_seven_daily_and_five_weekly_backups() {
-        let nights: Vec<_> = (0..60).map(|day| (at(day * 24 + 2), true)).collect();
+        let nights: Vec<_> = (0..60).map(|day| (at(day * 24 + 2), Scheduled)).collect();
         let retained = kept(&nights, Retention::DEFAULT);
         let days: Vec<_> = (0..60).filter(|day| retained[*day]).collect();
         assert_eq!(days, [34, 41, 48, 53, 54, 55, 56, 57, 58, 59]);
@@ -87,16 +101,27 @@ mod tests {
             daily: 2,
             ..Retention::default()
         };
-        let mut all = vec![(at(10), false), (at(11), false), (at(26), true)];
+        let mut all = vec![(at(10), Manual), (at(11), Manual), (at(26), Scheduled)];
         assert_eq!(kept(&all, keep), [true; 3]);
-        all.extend([(at(50), true), (at(74), true)]);
+        all.extend([(at(50), Scheduled), (at(74), Scheduled)]);
         assert_eq!(kept(&all, keep), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn extra_backups_do_not_displace_the_last_scheduled_ones() {
+        let keep = Retention {
+            last: 2,
+            ..Retention::default()
+        };
+        let mut all = [0, 24, 48].map(|hour| (at(hour), Scheduled)).to_vec();
+        all.extend([49, 50, 51].map(|hour| (at(hour), Extra)));
+        assert_eq!(kept(&all, keep), [false, true, true, false, false, true]);
     }
 
     proptest! {
         #[test]
         fn retention_keeps_the_newest_and_is_idempotent(
-            steps in prop::collection::vec((0..200_i64, any::<bool>()), 1..60),
+            steps in prop::collection::vec((0..200_i64, prop::sample::select(&[Manual, Scheduled, Extra][..])), 1..60),
             (last, daily, weekly, monthly) in (0..3_u32, 0..8_u32, 0..5_u32, 0..3_u32),
         ) {
             let keep = Retention { last, daily, weekly, monthly };

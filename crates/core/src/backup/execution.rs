@@ -345,6 +345,7 @@ fn backup_request(
         id: backup.uid().unwrap_or_default(),
         name: backup.name_any(),
         is_scheduled: label(backup, labels::SCHEDULED).is_some(),
+        is_extra: label(backup, labels::EXTRA).is_some(),
         engine: manifest.engine.clone(),
         version: subject.version(),
         method: method.clone(),

@@ -151,16 +151,18 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
     // The same applies to the end of an upgrade.
     let has_backup = own.iter().any(|it| backup_result(it).is_some());
     if subject.is_ready() || has_backup && !predates_upgrade(facts, subject) {
-        create_backup(facts, subject, None, step);
+        let is_extra = !is_due(facts, subject, &own, &settings.policy.schedule, false);
+        create_backup(facts, subject, None, is_extra, step);
     }
 }
 
 /// Creates a scheduled DatabaseBackup, at most once a minute. With `class`, the backup is a volume
-/// snapshot of that VolumeSnapshotClass.
+/// snapshot of that VolumeSnapshotClass. `is_extra` marks a backup that is ahead of the schedule.
 pub(super) fn create_backup(
     facts: &Facts<'_>,
     subject: Subject<'_>,
     class: Option<&String>,
+    is_extra: bool,
     step: &mut Step,
 ) {
     let database = subject.desired.name.clone();
@@ -169,9 +171,15 @@ pub(super) fn create_backup(
     let spec = DatabaseBackupSpec::new(database, class.cloned());
     let mut backup = DatabaseBackup::new(&name, spec);
     backup.metadata.namespace = Some(subject.desired.namespace.clone());
-    backup
-        .labels_mut()
-        .insert(labels::SCHEDULED.to_owned(), "true".to_owned());
+    for label in is_extra
+        .then_some(labels::EXTRA)
+        .into_iter()
+        .chain([labels::SCHEDULED])
+    {
+        backup
+            .labels_mut()
+            .insert(label.to_owned(), "true".to_owned());
+    }
     if !facts.backups.iter().any(|backup| backup.name_any() == name) {
         step.actions
             .push(BackupAction::CreateBackup(Box::new(backup)));

@@ -125,6 +125,7 @@ pub(super) fn advance(facts: &Facts<'_>, subject: Subject<'_>, step: &mut Step) 
             facts,
             subject,
             Some(&settings.volume_snapshot_class_name),
+            false,
             step,
         );
     }

@@ -8,6 +8,7 @@ use backlot_core::lifecycle::validate;
 use backlot_standard::backup::{LogState, LogStatus};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 use serde_json::json;
 
 use crate::fixture::{Fixture, read};
@@ -146,6 +147,11 @@ fn log_archive_protects_only_with_a_later_backup_and_no_lag() {
     fixture.assert("Protected", "False NoBackupYet");
     fixture.complete("b", &["a", "b"]);
     fixture.assert("Protected", "True");
+    let is_extra = fixture
+        .backups
+        .iter()
+        .map(|it| it.labels().contains_key(labels::EXTRA));
+    assert_eq!(is_extra.collect::<Vec<_>>(), [false, true]);
     fixture.log = Some(LogStatus {
         since,
         state: LogState::Behind(since + 600),

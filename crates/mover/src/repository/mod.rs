@@ -49,6 +49,9 @@ pub struct Record {
     pub name: String,
     /// Whether the backup was scheduled rather than manual.
     pub is_scheduled: bool,
+    /// Whether a scheduled backup was taken ahead of its schedule.
+    #[serde(default)]
+    pub is_extra: bool,
     /// Identity of the cluster.
     pub cluster_uid: String,
     /// Name of the engine.
