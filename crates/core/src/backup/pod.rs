@@ -83,7 +83,8 @@ pub fn listing_pod(
         quota_bytes: None,
     };
     let annotations = json!({JOB: json!(job).to_string()});
-    let metadata = json!({"generateName": "list-backups-", "annotations": annotations, "ownerReferences": controlled_by(store)});
+    let labels = json!({NAME: backlot_api::labels::BACKUP_LISTER});
+    let metadata = json!({"generateName": "list-backups-", "labels": labels, "annotations": annotations, "ownerReferences": controlled_by(store)});
     complete(json!({"metadata": metadata, "spec": spec}), platform)
 }
 
@@ -120,8 +121,7 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
         Task::Verify(..) | Task::CheckPresence(..) | Task::List(_) => true,
     };
     let password = matches!(task, Task::List(_)).then_some(&PASSWORD);
-    let proxy = place.proxy_url().map(|_| &PROXY_CREDENTIALS);
-    let entries = place.credentials().iter().chain(password).chain(proxy);
+    let entries = place.credentials().iter().chain(password);
     let items: Vec<_> = entries
         .map(|key| json!({"key": key, "path": key}))
         .collect();
@@ -129,6 +129,12 @@ fn spec(store: &BackupStore, namespace: &str, task: &Task, job: Value, image: &s
     // An empty `items` list would mount the whole Secret.
     if !items.is_empty() {
         sources.push(json!({"secret": {"name": secret, "items": items, "optional": true}}));
+    }
+    if place.proxy_url().is_some() {
+        // All namespaces use the same proxy, even with their own credentials for the storage.
+        let items = [json!({"key": PROXY_CREDENTIALS, "path": PROXY_CREDENTIALS})];
+        let name = &store.secret_ref.name;
+        sources.push(json!({"secret": {"name": name, "items": items, "optional": true}}));
     }
     let audience = place.audience();
     let token =
