@@ -67,7 +67,7 @@ impl Redactor {
             format!(r#"(?i)(password *"[^\n]*\n[^\n]*?"message":"(?: |\\t)*)(?:{quoted})"#),
             // This also covers the earlier values of a setting.
             format!(
-                r#"(?i)((?:{SENSITIVE}|key|salt)[\w.-]*\\?["']? (?:changed|set) to )(?:{quoted})"#
+                r#"(?i)((?:{SENSITIVE}|key|pass|pepper|salt)[\w.-]*\\?["']? (?:changed|set) to )(?:{quoted})"#
             ),
             format!(r#"(?i)((?:requirepass|masterauth) +)(?:{quoted}|[^\s"]+)"#),
         ];
@@ -155,7 +155,10 @@ fn spellings(secret: &str) -> Vec<String> {
     all.extend(once.iter().map(in_json));
     all.extend(once);
     let encoded = utf8_percent_encode(secret, URL_RESERVED).to_string();
-    all.extend([encoded.replace("%20", "+"), encoded]);
+    let in_lower_case = (0..=u8::MAX).fold(encoded.clone(), |text, byte| {
+        text.replace(&format!("%{byte:02X}"), &format!("%{byte:02x}"))
+    });
+    all.extend([encoded.replace("%20", "+"), encoded, in_lower_case]);
     all
 }
 

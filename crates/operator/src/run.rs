@@ -510,7 +510,12 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     );
     let readers = enqueue_into(&[&queues.databases, &queues.accounts, &queues.links]);
     watch_kind(client, scope, managed.clone(), &caches.secrets, readers);
-    let on_service = enqueue_into(&[&queues.databases, &queues.routes, &queues.links]);
+    let on_service = enqueue_into(&[
+        &queues.databases,
+        &queues.routes,
+        &queues.accounts,
+        &queues.links,
+    ]);
     watch_kind(client, scope, managed.clone(), &caches.services, on_service);
     watch_kind(
         client,

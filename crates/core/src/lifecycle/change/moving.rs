@@ -13,6 +13,7 @@ use backlot_standard::changes::Forbidden;
 use backlot_standard::manifest::{Elections, Leadership};
 use backlot_standard::request::MemberState;
 use backlot_standard::verb::Verb;
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
@@ -26,6 +27,8 @@ use crate::planning::cluster::{Group, stays};
 use crate::planning::plan::{Event, Plan};
 use crate::records::claim_request::ClaimRequest;
 
+/// The largest assumed difference between the clocks of the operator and the API server.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(1);
 /// Disk usage, in percent, at which a replacement member's smaller volume is too full for the old
 /// member to be removed.
 const TOO_FULL_PERCENT: u8 = 90;
@@ -274,14 +277,16 @@ fn first_unhealthy<'a>(group: &'a Group<'_>) -> Option<&'a str> {
 /// Returns the replacement of the member `name` if it would have to move again, and no record shows
 /// what was requested for it. Its own replacement would be the same, without end.
 fn altered_replacement<'a>(group: &'a Group<'_>, name: &str) -> Option<&'a str> {
-    // The replacement has the newest claims. The move's start time cannot identify them, because it
-    // comes from the operator's clock.
+    // The replacement has the newest claims. The move's start time only excludes much older ones,
+    // because it comes from the operator's clock.
+    let start_time = group.change(ChangeKind::Move, name)?.start_time.as_ref()?;
     let mut others = vec![];
     for member in group.record.members.iter().filter(|it| it.name != name) {
-        let created = claims(group, member).first()?.creation_timestamp();
-        others.push((created, member));
+        let created = claims(group, member).first()?.creation_timestamp()?;
+        others.push((created.0, member));
     }
-    let (_, replacement) = others.into_iter().max_by_key(|it| it.0.clone())?;
+    others.retain(|(created, _)| start_time.0.duration_since(*created) <= MAX_CLOCK_SKEW);
+    let (_, replacement) = others.into_iter().max_by_key(|it| it.0)?;
     let why = misplacement(group, replacement);
     let lacks_request = |claim: &&PersistentVolumeClaim| ClaimRequest::of(claim).is_none();
     let is_altered = matches!(why, Some(Misplacement::Class(_) | Misplacement::Size(_)))
@@ -317,7 +322,8 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
     let activity = if let Some(replacement) = altered_replacement(group, name) {
         let why = format!(
             "an admission policy changed the claims of its replacement {replacement} and removed \
-             their annotation {}. Correct the policy, or revert spec.storage",
+             their annotation {}. Revert spec.storage to cancel the move, correct the policy, and \
+             repeat the edit",
             labels::CLAIM_REQUEST
         );
         stuck(Reason::MoveRefused, stays(&why))

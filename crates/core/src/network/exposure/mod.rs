@@ -122,17 +122,16 @@ pub(crate) fn advertised(
 /// The addresses for binding Secrets: internal and, while the Database is exposed, external.
 ///
 /// Returns `None` until the Database has its own Services. If another owner holds one of their
-/// names, clients would send it their password.
+/// names, clients would send it their password. A proxy without its Service is only left out.
 pub(crate) fn addresses(
     snapshot: &Snapshot,
     desired: &Desired,
     groups: &[GroupStatus],
 ) -> Option<(Addresses, Option<Addresses>)> {
     let name = &desired.name;
-    let proxies = desired.proxies();
-    let proxies = proxies.map(|proxy| names::proxy_service(name, &proxy.name));
-    for service in proxies.chain([names::service(name), names::members_service(name)]) {
-        named(&snapshot.objects.services, &service)?;
+    let is_own = |service: String| named(&snapshot.objects.services, &service).is_some();
+    if !is_own(names::service(name)) || !is_own(names::members_service(name)) {
+        return None;
     }
     let members: Vec<_> = client_members(desired, groups)
         .iter()
@@ -153,10 +152,9 @@ pub(crate) fn addresses(
             proxies: [].into(),
         })
     });
-    Some((
-        Addresses::inside(desired, &members, &snapshot.operator.cluster_domain)?,
-        outside,
-    ))
+    let mut inside = Addresses::inside(desired, &members, &snapshot.operator.cluster_domain)?;
+    (inside.proxies).retain(|component, _| is_own(names::proxy_service(name, component)));
+    Some((inside, outside))
 }
 
 /// The readiness of external access.
