@@ -17,7 +17,15 @@ ports:
   - {name: gossip, port: 8301, purpose: peer}
   - {name: gossip-udp, port: 8301, protocol: UDP, purpose: peer}
   - {name: metrics, port: 9107, purpose: metrics}
-metrics: {port: metrics, path: /cgi-bin/metrics}
+metrics:
+  port: metrics
+  path: /cgi-bin/metrics
+  panels:
+    - {title: Raft transactions, metric: consul_raft_apply, rate: true}
+    - {title: Queries, metric: consul_rpc_query, rate: true}
+    - {title: Failed requests, metric: consul_rpc_request_error, rate: true}
+    - {title: Blocking queries, metric: consul_rpc_queries_blocking}
+    - {title: Heap, metric: consul_runtime_alloc_bytes, unit: bytes}
 volumes:
   - {name: data, path: /data}
 secrets:
