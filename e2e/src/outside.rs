@@ -5,8 +5,8 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result};
-use backlot_dev_cluster::process::{capture, run, run_attached};
-use backlot_dev_cluster::{CONTROL_PLANE, Layout, cache, packages};
+use backlot_dev_cluster::process::{capture, run};
+use backlot_dev_cluster::{CONTROL_PLANE, Layout, packages};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -187,14 +187,7 @@ impl Outside {
     }
 
     fn external_dns(&self, fixture: &Fixture) -> Result<Daemon> {
-        let folder = cache()?.join(format!("tools/external-dns-{EXTERNAL_DNS}"));
-        if !folder.join("external-dns").exists() {
-            let mut go = Command::new("go");
-            run_attached(go.env("GOBIN", &folder).env("CGO_ENABLED", "0").args([
-                "install",
-                &format!("sigs.k8s.io/external-dns@{EXTERNAL_DNS}"),
-            ]))?;
-        }
+        let program = packages::from_go("sigs.k8s.io/external-dns", EXTERNAL_DNS)?;
         let options = format!(
             "--source=service --source=gateway-tlsroute --namespace={} --annotation-prefix=external-dns.kubernetes.io/ --policy=sync --interval=2s \
              --txt-owner-id=test --provider=rfc2136 --rfc2136-host={MACHINE} --rfc2136-port=53 --rfc2136-zone={DOMAIN} \
@@ -203,7 +196,7 @@ impl Outside {
         );
         let mut command = within(&self.cluster.network());
         command
-            .arg(folder.join("external-dns"))
+            .arg(program)
             .args(options.split(' '))
             .arg("--kubeconfig")
             .arg(self.cluster.kubeconfig());

@@ -14,6 +14,7 @@ use crate::files::{lock_exclusive, write};
 use crate::layout::{cache, checkout};
 use crate::machine::requirements::listed;
 use crate::process::{capture, exists, run};
+use crate::programs::build::UNOPTIMIZED;
 
 /// A program, and the Debian package that provides it.
 pub type Need = (&'static str, &'static str);
@@ -62,6 +63,25 @@ pub fn ensure_for(purpose: &str) -> Result<()> {
 /// The package is not cached and cannot be installed.
 pub fn from_conda_forge(name: &str, version: &str) -> Result<PathBuf> {
     Ok(conda_environment(name, version)?.join(name))
+}
+
+/// Builds a Go program without optimization unless it is cached, and returns its path. The program's
+/// name is the last part of `package`.
+///
+/// # Errors
+/// Go is missing or the build fails.
+pub fn from_go(package: &str, version: &str) -> Result<PathBuf> {
+    let name = package.rsplit('/').next().unwrap_or(package);
+    let folder = cache()?.join(format!("tools/{name}-{version}"));
+    // Two tests that need the program would otherwise both compile it.
+    let _lock = lock_exclusive(&folder.with_file_name(format!("{name}.lock")))?;
+    if !folder.join(name).exists() {
+        let mut go = Command::new("go");
+        go.env("GOBIN", &folder).env("CGO_ENABLED", "0");
+        go.args(["install", UNOPTIMIZED, &format!("{package}@{version}")]);
+        capture(&mut go)?;
+    }
+    Ok(folder.join(name))
 }
 
 /// Installs a conda-forge package into the cache if needed, and returns its `bin` directory.

@@ -35,7 +35,7 @@ pub struct Build {
 
 /// Go compiler flags that disable optimization, for programs that are mostly idle. Builds with the
 /// same flags share compiled dependencies.
-const UNOPTIMIZED: &str = "-gcflags=all=-N -l -dwarf=false";
+pub const UNOPTIMIZED: &str = "-gcflags=all=-N -l -dwarf=false";
 const OPTIMIZED: &str = "-gcflags=all=-dwarf=false";
 
 /// The sandbox program of every pod.
