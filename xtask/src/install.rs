@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use backlot_dev_cluster::Layout;
 use backlot_dev_cluster::process::capture;
+use backlot_dev_cluster::{CONTROL_PLANE, Layout};
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 use backlot_e2e::profile::{Profile, checkout};
 use clap::Args;
@@ -166,6 +166,8 @@ pub fn install(cluster: &Layout, types: &Types) -> Result<()> {
             "gateway": {"namespace": NAMESPACE, "name": "outside", "port": 8443}},
         // The local cluster has no Prometheus Operator.
         "metrics": {"enabled": true, "podMonitors": false},
+        // Tests run Prometheus there, and benchmarks read metrics through the API server.
+        "networkPolicy": {"metricsFrom": [{"ipBlock": {"cidr": format!("{CONTROL_PLANE}/32")}}]},
     });
     images.pin(&store, &mut values)?;
     install_chart(&kubectl(cluster, NAMESPACE), &values)?;
