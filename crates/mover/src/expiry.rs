@@ -172,26 +172,39 @@ fn expired<'a>(
         return vec![];
     };
     // The first backup of a log generation is the only base for the times until the second, so it
-    // is retained like a manual one. An exhausted quota ends that if `keep` asks for no period.
+    // is also retained like a manual one. An exhausted quota ends that if `keep` asks for no period.
     let pins_first = !is_over_quota || keep.daily + keep.weekly + keep.monthly > 0;
     let is_first = |backup: &Snapshot| {
         let mut bases = all.iter().filter(|it| it.record.taken.log_from.is_some());
         let first = bases.find(|it| it.record.log_generation == backup.record.log_generation);
         pins_first && first.is_some_and(|it| it.record.id == backup.record.id)
     };
-    let age = |it: &Snapshot| {
-        let origin = if !it.record.is_scheduled || is_first(it) {
-            Origin::Manual
-        } else if it.record.is_extra {
-            Origin::Extra
-        } else {
-            Origin::Scheduled
-        };
-        (it.record.taken.completion_time.0, origin)
+    let origin = |it: &Snapshot| match (it.record.is_scheduled, it.record.is_extra) {
+        (false, _) => Origin::Manual,
+        // Under an exhausted quota, no new backup could ever displace an extra one.
+        (true, true) if !is_over_quota => Origin::Extra,
+        (true, _) => Origin::Scheduled,
     };
-    // The entry for the present lets backups age while new ones fail.
-    let ages: Vec<_> = all.iter().map(age).chain([(now, Origin::Manual)]).collect();
-    let stays = retention::kept(&ages, keep);
+    let kept = |origin: &dyn Fn(&Snapshot) -> Origin| {
+        let ages = all
+            .iter()
+            .map(|it| (it.record.taken.completion_time.0, origin(it)));
+        // The entry for the present lets backups age while new ones fail.
+        let ages: Vec<_> = ages.chain([(now, Origin::Manual)]).collect();
+        retention::kept(&ages, keep)
+    };
+    // Being the first must add to a backup's protection, and not replace it.
+    let when_pinned = kept(&|it| {
+        if is_first(it) {
+            Origin::Manual
+        } else {
+            origin(it)
+        }
+    });
+    let stays = kept(&origin)
+        .into_iter()
+        .zip(when_pinned)
+        .map(|(a, b)| a || b);
     // Recovery to the start of the period needs the last backup before it.
     let period_start = retention_start(request, now);
     let deletable = match request.minimum_retention_days {

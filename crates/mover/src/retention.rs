@@ -12,8 +12,8 @@ pub enum Origin {
     Manual,
     /// The schedule was due.
     Scheduled,
-    /// The operator took it ahead of the schedule, for example after a gap in the archived log. It
-    /// does not count against `last`, because a member can cause any number of these backups.
+    /// The operator took it ahead of the schedule, for example after a gap in the archived log. The
+    /// rule `last` counts these backups separately, because a member can cause any number of them.
     Extra,
 }
 
@@ -42,6 +42,13 @@ pub fn kept(backups: &[(Timestamp, Origin)], keep: Retention) -> Vec<bool> {
     let newest_first = || backups.iter().enumerate().rev();
     let scheduled = newest_first().filter(|(_, it)| it.1 == Origin::Scheduled);
     for (index, _) in scheduled.take(keep.last as usize) {
+        retained[index] = true;
+    }
+    // An extra backup can be the only base for the times after a gap in the log.
+    let oldest_scheduled = retained.iter().position(|retained| *retained).unwrap_or(0);
+    let extra =
+        newest_first().filter(|(index, it)| it.1 == Origin::Extra && *index >= oldest_scheduled);
+    for (index, _) in extra.take(keep.last as usize) {
         retained[index] = true;
     }
     for (count, period) in rules {
@@ -115,7 +122,7 @@ mod tests {
         };
         let mut all = [0, 24, 48].map(|hour| (at(hour), Scheduled)).to_vec();
         all.extend([49, 50, 51].map(|hour| (at(hour), Extra)));
-        assert_eq!(kept(&all, keep), [false, true, true, false, false, true]);
+        assert_eq!(kept(&all, keep), [false, true, true, false, true, true]);
     }
 
     proptest! {

@@ -1,7 +1,10 @@
 //! Every backup that is reported as complete can be restored.
 
+use std::time::Duration;
+
 use backlot_api::backup_store::password_of;
 use backlot_api::job::Outcome;
+use backlot_mover::Surroundings as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
@@ -132,6 +135,26 @@ fn second_backup_of_a_day_preserves_the_recovery_window() {
     assert!(fixture.data_of("01").is_ok() && fixture.data_of("02").is_err());
 }
 
+#[test]
+fn the_last_backups_are_retained_with_an_archived_log() {
+    let mut fixture = Fixture::new();
+    fixture.set_data(b"all rows");
+    let back_up = |fixture: &Fixture, name: &str| {
+        fixture.members[0].state().last = Some(name.into());
+        match fixture.order(name, 3) {
+            Outcome::Taken { kept, .. } => kept.unwrap().len(),
+            other => panic!("{other:?}"),
+        }
+    };
+    for (name, retained) in [("01", 1), ("02", 2), ("03", 3), ("04", 3)] {
+        fixture.pause(Duration::from_hours(25));
+        assert_eq!(back_up(&fixture, name), retained, "{name}");
+    }
+    fixture.options = json!({"isExtra": true});
+    assert_eq!(back_up(&fixture, "05"), 4);
+    assert!(fixture.data_of("02").is_ok());
+}
+
 /// Set `BACKLOT_SEEDS=1000` for more cases. Each takes seconds, because key derivation is slow by
 /// design.
 #[test]
@@ -191,7 +214,7 @@ fn only_long_transfers_report_their_progress() {
     fixture.back_up("short", 5).unwrap();
     assert_eq!(reports(&fixture), []);
 
-    fixture.report_interval = std::time::Duration::from_millis(1);
+    fixture.report_interval = Duration::from_millis(1);
     let backup = fixture.back_up("long", 5).unwrap();
     let sent = reports(&fixture);
     assert!(!sent.is_empty() && sent.iter().all(|it| it.total_bytes.is_none()));
