@@ -12,7 +12,9 @@ use crate::model::snapshot::label;
 /// Seconds by which the clocks of the operator and an archiver may differ.
 const CLOCK_SKEW: i64 = 60;
 
+/// Converts a time that a member reports. The API server rejects a negative year.
 pub(super) fn time(unix_seconds: i64) -> Option<Time> {
+    let unix_seconds = unix_seconds.max(0);
     Timestamp::from_second(unix_seconds).ok().map(Time)
 }
 

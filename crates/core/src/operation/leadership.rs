@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 
 use backlot_api::Reason;
-use backlot_api::database::{ChangeKind, MemberRecord};
+use backlot_api::database::{ChangeKind, DatabaseStatus, MemberRecord};
 use backlot_api::operation::{RecoverQuorum, Switchover};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Elections;
@@ -219,6 +219,28 @@ pub(super) fn recover_quorum(
         Reason::Recovering,
         format!("{names} will elect a leader without the lost members"),
     )
+}
+
+/// Records in `status` that a member has become the leader during a quorum recovery. There may be no
+/// second member to confirm it, which the Database's reconcile requires.
+pub(super) fn record_recovered_leader(
+    group: &Group<'_>,
+    recovery: &RecoverQuorum,
+    status: &mut DatabaseStatus,
+) {
+    let candidates = group.record.members.iter().map(|member| &member.name);
+    let candidates = candidates.filter(|name| recovery.member.iter().all(|it| it == *name));
+    let elections = candidates.filter_map(|name| {
+        let election = group.status(name)?.election.as_ref()?;
+        (election.leader == *name && election.term > group.record.epoch).then_some(election)
+    });
+    let record = status
+        .groups
+        .iter_mut()
+        .find(|it| (&it.component, it.shard) == (&group.record.component, group.record.shard));
+    if let Some((newest, record)) = elections.max_by_key(|it| it.term).zip(record) {
+        (record.leader, record.epoch) = (Some(newest.leader.clone()), newest.term);
+    }
 }
 
 /// Makes `member` the leader without an election. Refused while any member accepts writes.

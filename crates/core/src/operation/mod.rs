@@ -325,7 +325,11 @@ fn dispatch(
         (_, _, Some(it), Some(group)) => leadership::switch_over(group, it, step),
         (_, _, None, Some(group)) if spec.recover_quorum.is_some() => {
             let recovery = spec.recover_quorum.clone().unwrap_or_default();
-            leadership::recover_quorum(group, &recovery, step)
+            let progress = leadership::recover_quorum(group, &recovery, step);
+            if matches!(progress, Waits(..)) {
+                leadership::record_recovered_leader(group, &recovery, order);
+            }
+            progress
         }
         _ => Refused(
             Reason::Unsupported,

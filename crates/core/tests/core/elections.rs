@@ -56,6 +56,8 @@ fn an_election_that_only_one_member_reports_is_not_recorded() {
         (forged.term, forged.leader) = (4_000_000_000_000, winner.into());
         let group = reconciled(&snapshot).groups.swap_remove(0);
         assert_eq!((group.leader, group.epoch), leader(&world));
+        snapshot.agents.retain(|name, _| name == "orders-2");
+        assert_eq!(reconciled(&snapshot).groups[0].epoch, leader(&world).1);
     }
 }
 

@@ -218,6 +218,8 @@ fn quorum_recovery_requires_proof_that_members_are_lost() {
     step(&world, &mut resource);
     assert!(condition_text(&resource, "Complete").starts_with("False Recovering"));
     world.engine.voters = ["orders-2".to_owned()].into();
+    world.step();
+    world.database.status = step(&world, &mut resource).database_status;
     world.unschedulable.clear();
     world.settle();
     step(&world, &mut resource);
@@ -302,5 +304,13 @@ fn a_member_is_forced_to_lead_only_while_there_is_no_leader() {
         (requests.len(), requests[0].member.as_str()),
         (1, "orders-2")
     );
-    assert!(requests[0].params["forceAfterTerm"].is_u64());
+    let term = requests[0].params["forceAfterTerm"].as_u64().unwrap();
+
+    world.engine.voters = ["orders-2".to_owned()].into();
+    world.step();
+    let recorded = &world.database.status.as_ref().unwrap().groups[0];
+    assert_eq!(recorded.epoch, term, "one member's report is not enough");
+    world.database.status = step(&world, &mut resource).database_status;
+    step(&world, &mut resource);
+    assert!(condition_text(&resource, "Complete").starts_with("True"));
 }

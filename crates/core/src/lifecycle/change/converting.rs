@@ -210,6 +210,8 @@ impl<'a> Converter<'a> {
             limit_findings(findings);
             *findings = findings.iter().map(printable).collect();
         }
+        // The field in the status is an int32.
+        check.downtime_seconds = check.downtime_seconds.min(i32::MAX.unsigned_abs());
         self.state.check = Some(check);
         self.enter(Planning);
         Some(leader)

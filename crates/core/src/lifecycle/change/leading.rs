@@ -110,8 +110,9 @@ pub(super) fn lead(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) -
 
 /// Saves the winner of the latest leader election in the group's status.
 ///
-/// The recorded term never decreases, so one forged report would hide all later elections. A second
-/// member must therefore confirm the result, unless no other member reports one.
+/// The recorded term never decreases and is sent to all members, so one forged report could keep
+/// them from leading. A second member must therefore confirm the result, unless the group has one
+/// member or no recorded leader. A quorum recovery records its own result.
 pub(super) fn record_election(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan) {
     if group.record.lease_milliseconds.is_none() {
         return;
@@ -119,10 +120,15 @@ pub(super) fn record_election(group: &Group<'_>, next: &mut GroupStatus, plan: &
     let members = group.record.members.iter();
     let known = members.filter_map(|member| group.status(&member.name)?.election.as_ref());
     let known: Vec<_> = known.collect();
+    let needed = if next.leader.is_some() {
+        next.members.len().min(2)
+    } else {
+        1
+    };
     let confirmed = known.iter().filter(|election| {
         let result = (election.term, &election.leader);
         let reports = known.iter().filter(|it| (it.term, &it.leader) == result);
-        reports.count() >= known.len().min(2)
+        reports.count() >= needed && group.member(&election.leader).is_some()
     });
     let Some(newest) = confirmed.max_by_key(|election| election.term) else {
         return;
