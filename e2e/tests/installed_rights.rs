@@ -178,15 +178,14 @@ fn operator_token_cannot_modify_unmanaged_objects() -> Result<()> {
         refused(kubectl.run(&[&tried[..], AS_OPERATOR].concat()), expected)?;
     }
     database.order("theirs", &json!({"restart": {}}))?;
-    let patch = missing_owner().to_string();
-    let tried = [
-        "patch",
-        "databaseoperation/theirs",
-        "--type=merge",
-        "-p",
-        &patch,
-    ];
-    refused(kubectl.run(&[&tried[..], AS_OPERATOR].concat()), "owners")?;
+    let mut operation = missing_owner();
+    operation["apiVersion"] = json!("backlot.dev/v1beta1");
+    operation["kind"] = json!("DatabaseOperation");
+    operation["metadata"]["name"] = json!("theirs");
+    // `kubectl patch` would first need the permission `get`, which the operator lacks.
+    let tried = ["apply", "--server-side", "--validate=false", "-f", "-"];
+    let tried = [&tried[..], AS_OPERATOR].concat();
+    refused(kubectl.run_with(&tried, &operation.to_string()), "owners")?;
     kubectl.run(&["create", "secret", "generic", "theirs"])?;
     for tried in [
         ["delete", "secret", "theirs"].as_slice(),

@@ -128,6 +128,7 @@ pub struct Member {
 /// A request to take a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "a serialized format")]
 pub struct BackupRequest {
     /// UID of the DatabaseBackup, used as an idempotency key.
     pub id: String,

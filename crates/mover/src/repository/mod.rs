@@ -42,6 +42,7 @@ const METADATA_FILE: &str = "database.json";
 /// A backup's metadata, stored as JSON in the description of its snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "a serialized format")]
 pub struct Record {
     /// UID of the DatabaseBackup.
     pub id: String,
