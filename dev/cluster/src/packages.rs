@@ -14,7 +14,10 @@ use crate::files::{lock_exclusive, write};
 use crate::layout::{cache, checkout};
 use crate::machine::requirements::listed;
 use crate::process::{capture, exists, run};
-use crate::programs::build::UNOPTIMIZED;
+
+/// Go compiler flags that disable optimization, for programs that are mostly idle. Builds with the
+/// same flags share compiled dependencies.
+pub(crate) const UNOPTIMIZED: &str = "-gcflags=all=-N -l -dwarf=false";
 
 /// A program, and the Debian package that provides it.
 pub type Need = (&'static str, &'static str);

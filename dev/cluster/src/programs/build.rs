@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::files::{digest, lock_exclusive};
 use crate::layout::{cache, checkout};
+use crate::packages::UNOPTIMIZED;
 use crate::process::{capture, run};
 use crate::progress::{note, seconds};
 
@@ -33,9 +34,6 @@ pub struct Build {
     compiler_flags: &'static str,
 }
 
-/// Go compiler flags that disable optimization, for programs that are mostly idle. Builds with the
-/// same flags share compiled dependencies.
-pub const UNOPTIMIZED: &str = "-gcflags=all=-N -l -dwarf=false";
 const OPTIMIZED: &str = "-gcflags=all=-dwarf=false";
 
 /// The sandbox program of every pod.

@@ -17,9 +17,9 @@ use tokio::time::timeout;
 
 use crate::log::{self, Level};
 use crate::protocol::ToSupervisor;
-use crate::runtime::engine::OTHER_SETTINGS;
 use crate::runtime::engine::render::{self, RenderError};
 use crate::runtime::engine::supervisor_link::SpawnError;
+use crate::runtime::engine::{HUNG, OTHER_SETTINGS};
 use crate::runtime::image::Image;
 use crate::runtime::marks::STARTED;
 use crate::runtime::spool;
@@ -30,10 +30,6 @@ use crate::runtime::{Runtime, base_env, disk};
 
 /// Seconds to wait for the engine to exit after SIGKILL.
 const KILL_SECONDS: u64 = 10;
-/// Stop reason: the engine is unresponsive.
-pub const HUNG: &str = "health checks reported the engine as hung three times";
-/// Reason for restarting an engine that does not finish starting.
-pub const START_TIMEOUT: &str = "the engine did not finish starting within the startup timeout (startup.maxSeconds in the image's manifest)";
 /// Maximum duration of each stop step for a hung engine, which is unlikely to exit cleanly.
 const HUNG_SECONDS: u32 = 5;
 /// Default delay, in seconds, before a `clone` verb that has not finished is called again.

@@ -29,8 +29,7 @@ use crate::process;
 use crate::protocol::{Ended, Hello, Lines, Running, ToRuntime, ToSupervisor, encode};
 use crate::runtime::Runtime;
 use crate::runtime::disk;
-use crate::runtime::engine::OTHER_SETTINGS;
-use crate::runtime::engine::start::{HUNG, START_TIMEOUT};
+use crate::runtime::engine::{HUNG, OTHER_SETTINGS, START_TIMEOUT};
 use crate::runtime::state::{DEPOSED, Session};
 use crate::runtime::verb::secrets;
 

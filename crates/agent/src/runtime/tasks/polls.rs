@@ -13,7 +13,7 @@ use backlot_standard::verb::{Lane, Verb};
 
 use crate::log::{self, Level};
 use crate::runtime::Runtime;
-use crate::runtime::engine::start::{HUNG, START_TIMEOUT};
+use crate::runtime::engine::{HUNG, START_TIMEOUT};
 use crate::runtime::image::Image;
 use crate::runtime::state::{Observed, State, Symptom};
 use crate::runtime::tasks::hangs;
