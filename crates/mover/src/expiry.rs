@@ -26,6 +26,7 @@ pub(crate) fn maintain(
     now: Timestamp,
 ) -> Result<()> {
     repository.repair()?;
+    remove_abandoned_uploads(access);
     if request.keep.is_none() {
         return Ok(());
     }
@@ -55,6 +56,7 @@ pub(crate) fn free_space(
     is_over_quota: bool,
     now: Timestamp,
 ) -> Result<()> {
+    remove_abandoned_uploads(access);
     // A new handle, because threads of the failed upload may still report errors to the old one.
     let repository = Repository::open(access)?.context(
         "cannot delete old backups: the backup \
@@ -85,6 +87,13 @@ pub(crate) fn free_space(
         repository.prune_now()
     } else {
         repository.delete_unused_packs()
+    }
+}
+
+/// A failure is only logged, because it must not prevent retention.
+fn remove_abandoned_uploads(access: &ClusterAccess) {
+    if let Err(error) = access.store.remove_abandoned_uploads() {
+        tracing::warn!("{error:#}");
     }
 }
 

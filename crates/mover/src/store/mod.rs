@@ -4,6 +4,7 @@
 //! - Writes are atomic and durable.
 //! - No object is written twice with different content, so stores with object lock work.
 
+mod abandoned_uploads;
 mod clouds;
 mod federation;
 mod http;
@@ -59,6 +60,8 @@ async fn with_timeout<T>(
 pub struct Store {
     runtime: Handle,
     objects: Arc<dyn ObjectStore>,
+    /// The same store as `objects`, if it is a directory.
+    files: Option<Arc<LocalFileSystem>>,
     prefix: Path,
     /// A quota, and the prefix whose objects count against it.
     quota: Option<(Arc<Quota>, Path)>,
@@ -70,6 +73,7 @@ impl Store {
         Self {
             runtime: runtime.clone(),
             objects,
+            files: None,
             prefix: Path::default(),
             quota: None,
         }
@@ -83,8 +87,11 @@ impl Store {
         let path = path.to_owned();
         let opened = runtime.spawn_blocking(|| LocalFileSystem::new_with_prefix(path));
         let files = runtime.block_on(with_timeout(async { opened.await? }))?;
-        let files = files.with_fsync(true);
-        Ok(Self::new(runtime, Arc::new(files)))
+        let files = Arc::new(files.with_fsync(true));
+        Ok(Self {
+            files: Some(Arc::clone(&files)),
+            ..Self::new(runtime, files)
+        })
     }
 
     /// Opens the root of a store. `folder` contains the keys of the store's Secret as files.
@@ -291,6 +298,23 @@ impl Store {
             "the backup store did not respond within 30 seconds: check its endpoint and the \
              network",
         )?
+    }
+
+    /// Deletes the temporary files that killed movers have left under this prefix of a directory.
+    /// Listings omit these files, so neither retention nor the quota covers them.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read, or a file cannot be deleted.
+    pub(crate) fn remove_abandoned_uploads(&self) -> Result<()> {
+        let Some(files) = &self.files else {
+            return Ok(());
+        };
+        let folder = files.path_to_filesystem(&self.prefix)?;
+        let removal = self
+            .runtime
+            .spawn_blocking(move || abandoned_uploads::remove(&folder));
+        self.wait(async { Ok(removal.await?) })?
+            .context("cannot delete incomplete uploads from the backup store")
     }
 
     /// Deletes an object if it exists.
