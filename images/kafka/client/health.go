@@ -137,7 +137,9 @@ func (p *poll) pendingRestart() []string {
 	if !isDerived || strings.HasPrefix(rendered, strconv.Itoa(min(3, max(1, len(staying))))) {
 		return []string{}
 	}
-	return []string{"default.replication.factor"}
+	header, _, _ := strings.Cut(rendered, "\n")
+	_, keys, _ := strings.Cut(header, " ")
+	return strings.Fields(keys)
 }
 
 func recentLines(path string) []string {

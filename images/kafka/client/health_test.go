@@ -37,20 +37,19 @@ func TestHealth(t *testing.T) {
 func TestOutdatedDefaultFactorNeedsRestart(t *testing.T) {
 	propertiesFile = t.TempDir() + "/server.properties"
 	for _, test := range []struct {
-		properties, states string
-		isPending          bool
+		properties, states, pending string
 	}{
-		{"# derived replication factor: 1\n", "joined joined joined", true},
-		{"# derived replication factor: 3\n", "joined joined leaving", true},
-		{"# derived replication factor: 3\n", "joined joined joined joining", false},
-		{"default.replication.factor=1\n", "joined joined joined", false},
+		{"# derived replication factor: 1 a b\nc=d", "joined joined joined", "a b"},
+		{"# derived replication factor: 3 a\n", "joined joined leaving", "a"},
+		{"# derived replication factor: 3 a\n", "joined joined joined joining", ""},
+		{"default.replication.factor=1\n", "joined joined joined", ""},
 	} {
 		os.WriteFile(propertiesFile, []byte(test.properties), 0o600)
 		p := &poll{}
 		for _, state := range strings.Fields(test.states) {
 			p.members = append(p.members, member{component: "data", state: state})
 		}
-		if got := p.pendingRestart(); len(got) > 0 != test.isPending {
+		if got := p.pendingRestart(); strings.Join(got, " ") != test.pending {
 			t.Errorf("%v: got %q", test, got)
 		}
 	}

@@ -53,7 +53,7 @@ func serveMetrics() error {
 	}
 	server := http.Server{
 		Addr: ":9404", Handler: http.HandlerFunc(handler),
-		ReadTimeout: time.Minute, WriteTimeout: time.Minute,
+		ReadTimeout: time.Minute, WriteTimeout: time.Minute, MaxHeaderBytes: 8 << 10,
 	}
 	return server.ListenAndServe()
 }

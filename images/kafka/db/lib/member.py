@@ -133,8 +133,8 @@ def render():
         "seeds": ",".join(f"{one['name']}:9093" for one in joined if one["number"] in voters),
     }
     # client/health.go reads this line, and requests a restart when the factor is outdated.
-    is_derived = any(given.get(key) is None for key in FACTOR_KEYS)
-    header = f"# derived replication factor: {default_factor()}\n" * is_derived
+    derived = " ".join(key for key in FACTOR_KEYS if given.get(key) is None)
+    header = f"# derived replication factor: {default_factor()} {derived}\n" if derived else ""
     defaults = dict.fromkeys(FACTOR_KEYS, default_factor())
     defaults["log.cleaner.dedupe.buffer.size"] = min(128 << 20, heap >> 5)
     given |= {key: it for key, it in defaults.items() if given.get(key) is None}

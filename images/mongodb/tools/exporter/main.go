@@ -59,6 +59,7 @@ func main() {
 	})
 	server := http.Server{
 		Addr: ":9216", Handler: mux, ReadTimeout: time.Minute, WriteTimeout: time.Minute,
+		MaxHeaderBytes: 8 << 10,
 	}
 	log.Fatalf("the metrics exporter stopped: %v", server.ListenAndServe())
 }

@@ -1,6 +1,6 @@
 //! The `NetworkPolicy` for members. Applications can reach the client ports, and pods in the same
-//! namespace the admin ports. The operator and backup pods can reach the agent port. Members can
-//! reach all ports. Many engines allow any connection to a peer port to modify data.
+//! namespace the admin and metrics ports. The operator and backup pods can reach the agent port.
+//! Members can reach all ports. Many engines allow any connection to a peer port to modify data.
 
 use backlot_api::labels::{CLUSTER_UID, MOVER, NAME};
 use backlot_standard::layout::{AGENT_PORT, LINK_PORT, METRICS_PORT};
@@ -17,15 +17,16 @@ const OPERATOR: &str = "backlot-operator";
 /// Builds the network policy of a Database. Network plugins without policy support ignore it.
 pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
     let members = json!({"matchLabels": {CLUSTER_UID: desired.cluster_uid}});
-    // With a monitor, metrics are served by the agent, which requires the monitor's certificate.
-    let is_open = |port: &&Port| {
-        port.purpose == PortPurpose::Client
+    let is_open = |port: &&Port| port.purpose == PortPurpose::Client;
+    // A metrics port has no authentication, and each scrape costs the member memory (ADR 88). With
+    // a monitor, the agent serves the metrics and requires the monitor's certificate.
+    let is_internal = |port: &&Port| {
+        port.purpose == PortPurpose::Admin
             || port.purpose == PortPurpose::Metrics && operator.monitor.is_none()
     };
     let entry = |port: &Port| json!({"port": port.port, "protocol": port.protocol});
     let ports = || desired.manifest.ports.iter();
-    let admin = ports().filter(|it| it.purpose == PortPurpose::Admin);
-    let admin: Vec<Value> = admin.map(entry).collect();
+    let internal: Vec<Value> = ports().filter(is_internal).map(entry).collect();
     let open: Vec<Value> = ports()
         .filter(is_open)
         .map(entry)
@@ -45,8 +46,8 @@ pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
         .collect();
     // To Kubernetes an empty list of ports means every port.
     let to_open = (!open.is_empty()).then(|| json!({"ports": open}));
-    let to_admin =
-        (!admin.is_empty()).then(|| json!({"from": [{"podSelector": {}}], "ports": admin}));
+    let from_namespace =
+        (!internal.is_empty()).then(|| json!({"from": [{"podSelector": {}}], "ports": internal}));
     let between_members = json!({"from": [{"podSelector": members}]});
     let from_operator = json!({
         "from": [{
@@ -59,7 +60,7 @@ pub fn network_policy(desired: &Desired, operator: &OperatorFacts) -> Object {
     });
     let ingress: Vec<Value> = to_open
         .into_iter()
-        .chain(to_admin)
+        .chain(from_namespace)
         .chain([between_members, from_operator])
         .collect();
     Object::new(
