@@ -92,6 +92,13 @@ pub fn can_wait_for_leader(snapshot: &Snapshot, desired: &Desired) -> bool {
         || withdraws(read_only, followers(snapshot, read_only))
 }
 
+/// Whether the write Service's EndpointSlice lists the current address of `member`.
+pub(crate) fn is_routed(snapshot: &Snapshot, desired: &Desired, member: &str) -> bool {
+    let live = named(&snapshot.objects.slices, &names::service(&desired.name));
+    let mut endpoints = valid_endpoints(snapshot, live).into_iter();
+    endpoints.any(|endpoint| endpoint.member == member)
+}
+
 /// Deletes EndpointSlices that Kubernetes created while these Services had a manually added
 /// selector. No other controller removes them, and they route to read-only or deleted members.
 fn delete_foreign_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
@@ -209,10 +216,7 @@ fn followers(snapshot: &Snapshot, live: Option<&EndpointSlice>) -> Vec<Endpoint>
 pub(crate) fn leader<'a>(snapshot: &'a Snapshot, desired: &Desired) -> Option<&'a MemberStatus> {
     let live = named(&snapshot.objects.slices, &names::service(&desired.name));
     let (_, routed) = parse_route(&current_route(live));
-    let is_routed = |member: &str| {
-        let mut endpoints = valid_endpoints(snapshot, live).into_iter();
-        endpoints.any(|endpoint| endpoint.member == member)
-    };
+    let is_routed = |member: &str| is_routed(snapshot, desired, member);
     let elects = groups(snapshot).any(|group| group.lease_milliseconds.is_some());
     let is_designated = desired.manifest.elections == Elections::Agent && !elects;
     let leads = |status: &&MemberStatus| {

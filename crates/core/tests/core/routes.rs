@@ -1,6 +1,7 @@
 //! Leader routing. The route epoch never decreases, and a missing report does not change the route.
 
 use backlot_api::labels::{LEADER_SERVICE_IP, ROUTE_EPOCH};
+use backlot_core::database::status::status;
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{Observed, Snapshot};
 use backlot_core::network::routes;
@@ -377,4 +378,28 @@ fn no_slice_is_created_for_a_service_of_another_owner() {
         planned.len() == 1 && planned[0].starts_with("orders-ro "),
         "{planned:?}"
     );
+}
+
+#[test]
+fn database_is_not_ready_while_its_service_does_not_route_to_the_leader() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    for slice in &mut world.objects.slices {
+        slice.endpoints.clear();
+    }
+    let conditions = |world: &World| {
+        let snapshot = world.snapshot();
+        let status = status(&snapshot, &validate::validate(&snapshot), &world.plan());
+        ["Ready", "Available"].map(|kind| {
+            let found = status.conditions.iter().find(|it| it.type_ == kind);
+            found
+                .map(|it| (it.status.clone(), it.message.clone()))
+                .unwrap()
+        })
+    };
+    for (status, message) in conditions(&world) {
+        assert_eq!(status, "False");
+        assert!(message.ends_with("Service orders does not route to leader orders-0"));
+    }
+    world.route();
+    assert!(conditions(&world).iter().all(|it| it.0 == "True"));
 }
