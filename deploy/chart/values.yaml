@@ -66,10 +66,11 @@ allow:
   # Audiences of projected ServiceAccount tokens that the admission policy accepts, such as
   # `istio-ca`.
   tokenAudiences: []
-  # Linux capabilities that the admission policy accepts, such as `NET_ADMIN`.
+  # Linux capabilities that the admission policy accepts, such as `NET_ADMIN`. If any are listed, it
+  # also accepts root containers.
   capabilities: []
-  # Makes the admission policy accept containers without `allowPrivilegeEscalation: false`, and
-  # those that seccomp, AppArmor or SELinux does not confine.
+  # Makes the admission policy accept root containers, containers without
+  # `allowPrivilegeEscalation: false`, and those that seccomp, AppArmor or SELinux does not confine.
   privilegeEscalation: false
 
 # Number of operator replicas. The elected replica reconciles resources. For high availability, all

@@ -52,6 +52,17 @@ fn operator_token_cannot_create_privileged_pods() -> Result<()> {
             "confined",
         ),
         (
+            "/spec/securityContext/seccompProfile",
+            json!(null),
+            "confined",
+        ),
+        ("/spec/securityContext/runAsNonRoot", json!(null), "as root"),
+        (
+            "/spec/containers/0/securityContext/runAsNonRoot",
+            json!(false),
+            "as root",
+        ),
+        (
             "/spec/containers/0/securityContext/seLinuxOptions",
             json!({"type": "spc_t"}),
             "confined",
@@ -155,6 +166,22 @@ fn operator_token_cannot_modify_unmanaged_objects() -> Result<()> {
     // Kubernetes would fill this one with the token of the account that it names.
     let token = secret("kubernetes.io/service-account-token", &ours);
     refused(create(&token), "only Secrets of type")?;
+    let policy = |selector: Value| {
+        json!({
+            "apiVersion": "networking.k8s.io/v1",
+            "kind": "NetworkPolicy",
+            "metadata": {"name": "made", "labels": ours},
+            "spec": {"podSelector": selector},
+        })
+    };
+    let members = |operator: &str| {
+        let requirement =
+            json!({"key": "backlot.dev/cluster-uid", "operator": operator, "values": ["a"]});
+        json!({"matchExpressions": [requirement]})
+    };
+    create(&policy(members("In")))?;
+    refused(create(&policy(members("NotIn"))), "only the members")?;
+    refused(create(&policy(json!({}))), "only the members")?;
 
     let kubectl = &fixture.kubectl;
     let database = Database::new(kubectl, "theirs", &profiles()?.swap_remove(0));

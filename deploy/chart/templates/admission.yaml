@@ -136,6 +136,12 @@ spec:
           dyn(object).spec.parentRefs.all(parent, parent.name == '{{ .name }}' && parent['namespace'] == '{{ .namespace }}' && parent.port == {{ .port }}) &&
           {{- end }}
           dyn(object).spec.rules.all(rule, rule.backendRefs.all(backend, !backend[?'namespace'].hasValue())))
+    - message: The operator's NetworkPolicies may select only the members of a Database.
+      expression: >-
+        request.resource.resource != 'networkpolicies' || object == null ||
+        dyn(object).spec.?podSelector.?matchLabels[?'backlot.dev/cluster-uid'].hasValue() ||
+        dyn(object).spec.?podSelector.?matchExpressions.orValue([]).exists(requirement,
+          requirement.key == 'backlot.dev/cluster-uid' && requirement.operator == 'In')
     # A Service with externalIPs could intercept traffic to any address.
     - message: The operator's Services must have a type that the chart value exposure allows, and no externalIPs.
       expression: >-
@@ -152,12 +158,23 @@ spec:
     - message: >-
         The operator's pods must be confined by seccomp, AppArmor and SELinux.
         For injected containers, see the Backlot chart value allow.privilegeEscalation.
+      # A pod without a seccomp profile is unconfined on most nodes.
       expression: >-
+        variables.pods.all(pod, pod.spec.?securityContext.?seccompProfile.hasValue()) &&
         (variables.containers + variables.pods.map(pod, dyn([pod.spec]))).all(parts, parts.all(part,
           part.?securityContext.?seccompProfile.?type.orValue('') != 'Unconfined' &&
           part.?securityContext.?appArmorProfile.?type.orValue('') != 'Unconfined' &&
           part.?securityContext.?seLinuxOptions.?type.orValue('') in
             ['', 'container_t', 'container_init_t', 'container_kvm_t', 'container_engine_t']))
+    {{- if not .Values.allow.capabilities }}
+    - message: >-
+        The operator's containers must not run as root.
+        For injected containers, see the Backlot chart values allow.capabilities and allow.privilegeEscalation.
+      expression: >-
+        variables.pods.all(pod, pod.spec.?securityContext.?runAsNonRoot.orValue(false)) &&
+        variables.containers.all(containers, containers.all(container,
+          container.?securityContext.?runAsNonRoot.orValue(true)))
+    {{- end }}
     {{- end }}
     - message: >-
         The operator's pods may use only PVC, Secret and emptyDir volumes. If a webhook injects another volume,

@@ -19,7 +19,8 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
 ---
-# Lets the operator read image manifests in a namespace that denies ingress by default.
+# Lets the operator read image manifests in a namespace that denies ingress by default. Egress is
+# denied, because an image can arrange to run its own code in this pod.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -28,7 +29,7 @@ metadata:
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: backlot-inspection}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
   ingress:
     - ports: [{port: 7443}]
       from:
