@@ -120,9 +120,7 @@ impl Dialog<'_> {
         if let Some(denial) = review.denial {
             return Err(denial);
         }
-        if let Some(fingerprint) = self.fingerprint(&review.proposal) {
-            fingerprint.check(reviewed.as_deref())?;
-        }
+        self.fingerprint(&review).check(reviewed.as_deref())?;
         let name = &self.at.name;
         if review.proposal.danger.is_some() && typed_name.as_deref().map(str::trim) != Some(name) {
             let message = format!("Type {name} to confirm. Nothing was changed.");
@@ -139,9 +137,14 @@ impl Dialog<'_> {
         Ok(Redirect::to(&review.proposal.next).into_response())
     }
 
-    /// A new Database has no revision, and its manifest depends on the class's current defaults.
-    fn fingerprint(&self, proposal: &Proposal) -> Option<Fingerprint> {
-        (self.revision.is_empty()).then(|| Fingerprint::of(&proposal.write.yaml()))
+    /// Covers what can change without a new revision: the class's defaults in the manifest of a new
+    /// Database, and the version that an edit selects from the class. It omits the steps, because
+    /// their order changes with the leader.
+    fn fingerprint(&self, review: &Review) -> Fingerprint {
+        let manifest = (self.revision.is_empty()).then(|| review.proposal.write.yaml());
+        let preview = review.report.as_ref().map(|it| &it.preview);
+        let effects = preview.map(|it| (&it.changes, &it.point_of_no_return));
+        Fingerprint::of(&json!([manifest, effects]).to_string())
     }
 
     async fn review(&self, values: &FormValues, propose: Propose<'_>) -> Result<Review, Failure> {
@@ -205,7 +208,7 @@ impl Dialog<'_> {
             report,
             denial,
         } = review;
-        let fingerprint = self.fingerprint(proposal).map(|it| it.0);
+        let fingerprint = self.fingerprint(review).0;
         html! {
             form.plan method="post" aria-label="Plan" {
                 h2 { "Plan" }
@@ -218,7 +221,7 @@ impl Dialog<'_> {
                 }
                 @for it in &proposal.effects { p { (it) } }
                 details open[denial.is_some()] { summary { "YAML for GitOps" } (code("YAML", &proposal.write.yaml())) }
-                (values.clone().with(Fingerprint::FIELD, fingerprint).hidden())
+                (values.clone().with(Fingerprint::FIELD, Some(fingerprint)).hidden())
                 @if let Some(denial) = denial {
                     (alerts([format!("You cannot apply this change here: {}", denial.message)]))
                 } @else {

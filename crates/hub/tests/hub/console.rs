@@ -497,6 +497,7 @@ async fn a_plan_is_not_applied_if_its_manifest_has_changed_since_the_review() {
     for (path, form) in [
         ("/databases/east/shop/cart/create", "class=fake"),
         ("/rollouts/all", "order=resume"),
+        (EDIT, &(revision(&world) + "&/spec/members=5")),
     ] {
         let send = async |form: &str| {
             call(app(&world), as_user("dba", post(path, "same-origin")), form).await
