@@ -77,7 +77,7 @@ pub enum Reason {
     LeaderWritable,
     /// Members of a database without a single leader accept writes.
     MembersServing,
-    /// The database has no leader that accepts writes.
+    /// The database has no leader that accepts writes, or its Service does not route to that leader.
     NoWritableLeader,
     /// No member serves clients.
     NoServingMember,
@@ -335,6 +335,8 @@ pub enum Reason {
     SecretOutdated,
     /// An entry in the cluster Secret is corrupt.
     SecretUnreadable,
+    /// The connection details exceed the size limit of the binding Secret.
+    BindingTooLarge,
     /// The cluster Secret belongs to a different database.
     SecretIdentityMismatch,
     /// A password was removed from the cluster Secret.

@@ -186,3 +186,34 @@ fn a_manifest_that_kubernetes_or_the_operator_cannot_use_is_rejected() {
         assert_eq!(fields, [field]);
     }
 }
+
+#[test]
+fn errors_of_a_hostile_manifest_are_bounded() {
+    let mut hostile = manifest("0.13", "binding: {type: acme, port: client, uri: acme}");
+    let (key, template) = ("k".repeat(100_000), "{a}".repeat(2000));
+    hostile.binding.extra.insert(key, template);
+    let bytes: usize = hostile.check().iter().map(|it| it.to_string().len()).sum();
+    assert!((1..200_000).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn binding_keys_must_be_valid_in_a_secret() {
+    for key in ["''", "'a b'", "a/b", "'..'", &"k".repeat(129)] {
+        let messages = problems("0.1", &format!("uri: acme, extra: {{{key}: value}}"));
+        assert!(messages[0].contains("the key must have"), "{messages:?}");
+    }
+}
+
+#[test]
+fn member_counts_and_lists_are_bounded() {
+    let binding = "binding: {type: acme, port: client, uri: acme}\n";
+    let first_error = |it: &Manifest| it.check()[0].to_string();
+    let many = "components: [{name: data, members: {default: 3000000, max: 3000000}}]";
+    assert_eq!(
+        first_error(&manifest("0.13", &format!("{binding}{many}"))),
+        "components[0].members.max: must be at most 999"
+    );
+    let mut long = manifest("0.13", binding);
+    long.volumes = vec![long.volumes[0].clone(); 17];
+    assert_eq!(first_error(&long), "volumes: must have at most 16 entries");
+}

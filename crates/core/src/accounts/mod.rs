@@ -204,7 +204,7 @@ fn binding(facts: &Facts<'_>, account: &DatabaseAccount, entry: &Entry) -> Optio
         (secret_name(account), login),
         snapshot.objects.secret.as_ref()?,
     );
-    let mut binding = build::binding_of(desired, own, (&inside, outside.as_ref()), secret)?;
+    let mut binding = build::binding_of(desired, own, (&inside, outside.as_ref()), secret).ok()?;
     binding.body["metadata"]["ownerReferences"] = json!([account.owner_ref(&())?]);
     Some(binding)
 }

@@ -97,6 +97,7 @@ pub(super) fn advance(
                 &inside,
                 secret,
             )
+            .ok()
         });
     if let Some(binding) = binding {
         mover::request_job(

@@ -13,7 +13,7 @@ use crate::lifecycle::groups::groups;
 use crate::lifecycle::validate::{self, Validation};
 use crate::lifecycle::{adoption, change, deletion, objects, stopping, volumes};
 use crate::model::reason::paused;
-use crate::model::snapshot::Snapshot;
+use crate::model::snapshot::{Snapshot, named};
 use crate::network::exposure;
 use crate::planning::cluster::Group;
 use crate::planning::desired::Desired;
@@ -143,7 +143,9 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     plan.activities.extend(unreadable);
     // Members that have joined can start from the view stored on their volumes.
     let is_bootstrapped = next.iter().any(|group| group.bootstrapped);
-    if snapshot.objects.secret.is_some() && (has_keys || is_bootstrapped) {
+    // Without its NetworkPolicy, a new Database would open its peer ports to every pod.
+    let may_bootstrap = has_keys && named(&snapshot.objects.policies, &desired.name).is_some();
+    if snapshot.objects.secret.is_some() && (may_bootstrap || is_bootstrapped) {
         // Pods mount the Secret, so they are created only after it exists.
         for (group, next) in groups.iter().zip(&next) {
             objects::members(group, next, &mut plan);

@@ -24,7 +24,8 @@ use crate::records::origin;
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
 /// Reasons of the `Degraded` condition that mark a Database as stalled, in addition to
 /// [`NEEDS_INTERVENTION`].
-const BLOCKING: [Reason; 7] = [
+const BLOCKING: [Reason; 8] = [
+    Reason::BindingTooLarge,
     Reason::CertificateNotIssued,
     Reason::ImportBlocked,
     Reason::ImportCancelled,

@@ -21,7 +21,7 @@ use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::{Snapshot, UsableImage, annotation, belongs_to, entry, label, named};
 use crate::model::{names, pods};
 use crate::network::exposure;
-use crate::planning::build::{self, Kind};
+use crate::planning::build::{self, BindingError, Kind};
 use crate::planning::cluster::Group;
 use crate::planning::desired::{Desired, DesiredComponent};
 use crate::planning::member_defaults;
@@ -213,7 +213,11 @@ pub(crate) fn common(
     let addresses = exposure::addresses(snapshot, desired, next)
         .filter(|_| is_open && credentials::outdated(snapshot).is_none());
     if let (Some(secret), Some((inside, outside))) = (&objects.secret, addresses) {
-        desired_objects.extend(build::binding(desired, &inside, outside.as_ref(), secret));
+        match build::binding(desired, &inside, outside.as_ref(), secret) {
+            Ok(binding) => desired_objects.push(binding),
+            Err(BindingError::Incomplete) => {}
+            Err(BindingError::TooLarge) => plan.activities.push(binding_too_large(desired)),
+        }
     }
     for object in desired_objects {
         let live: Option<Value> = match object.kind {
@@ -237,6 +241,15 @@ pub(crate) fn common(
             plan.writes.push(Write::Apply(object.into_patch(&live)));
         }
     }
+}
+
+fn binding_too_large(desired: &Desired) -> Activity {
+    let name = names::binding_secret(&desired.name);
+    let message = format!(
+        "Secret {name} would be too large, so it is not written. Revert any edit of a password in \
+         the cluster Secret, or use an image with shorter binding templates"
+    );
+    stuck(Reason::BindingTooLarge, message)
 }
 
 fn live<K: kube::Resource + Serialize>(objects: &[Shared<K>], name: &str) -> Option<Value> {

@@ -81,6 +81,7 @@ pub(crate) fn refuse(reason: Reason, message: impl Into<String>) -> Refusal {
 /// Database is then not ready, even if all members are healthy.
 pub(crate) fn is_unapplied(activity: &Activity) -> bool {
     let reasons = [
+        Reason::BindingTooLarge,
         Reason::CertificateRequested,
         Reason::DurabilityPending,
         Reason::MoveRefused,

@@ -47,6 +47,21 @@ fn an_admin_port_is_open_to_the_namespace_and_never_exposed() {
 }
 
 #[test]
+fn a_metrics_port_is_closed_to_other_namespaces() {
+    let mut image = Shape::Quorum.image();
+    image.manifest.ports.push(crate::world::from(
+        json!({"name": "metrics", "port": 9999, "purpose": "metrics"}),
+    ));
+    let mut snapshot = World::of(image, json!({})).snapshot();
+    snapshot.operator.monitor = None;
+    let policy = build::network_policy(&validate::check(&snapshot).unwrap(), &snapshot.operator);
+    let rules = policy.body["spec"]["ingress"].as_array().unwrap().iter();
+    let rules = rules.filter(|it| it["ports"].to_string().contains("9999"));
+    let peers: Vec<_> = rules.map(|it| &it["from"]).collect();
+    assert_eq!(peers, [&json!([{"podSelector": {}}])]);
+}
+
+#[test]
 fn with_a_monitor_metrics_are_read_through_the_agent_only() {
     let mut image = Shape::Quorum.image();
     image.manifest.ports.push(crate::world::from(
@@ -69,4 +84,16 @@ fn with_a_monitor_metrics_are_read_through_the_agent_only() {
             "{policy}"
         );
     }
+}
+
+#[test]
+fn a_new_database_gets_no_pods_without_its_network_policy() {
+    let mut world = World::new(Shape::Quorum, json!({"members": 3}));
+    for _ in 0..10 {
+        world.step();
+        world.objects.policies.clear();
+    }
+    assert_eq!(world.objects.pods.len(), 0);
+    world.settle();
+    assert_eq!(world.objects.pods.len(), 3);
 }

@@ -440,7 +440,8 @@ impl ObservedState {
         let names: Vec<_> = members.iter().map(String::as_str).collect();
         let secret = snapshot.objects.secret.as_ref().unwrap();
         let inside = build::Addresses::inside(&desired, &names, "cluster.local").unwrap();
-        snapshot.objects.binding =
-            build::binding(&desired, &inside, None, secret).map(|object| from(of(&object)));
+        snapshot.objects.binding = build::binding(&desired, &inside, None, secret)
+            .ok()
+            .map(|object| from(of(&object)));
     }
 }

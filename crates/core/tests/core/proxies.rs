@@ -45,3 +45,15 @@ fn the_binding_omits_a_proxy_that_has_no_service_of_its_own() {
     assert!(world.bound("host").is_some());
     assert_eq!(world.bound("pooler-host"), None);
 }
+
+#[test]
+fn the_size_limit_of_a_binding_covers_all_its_entries() {
+    let mut image = Shape::Elected.image();
+    let entries = (0..64).map(|index| (format!("key-{index}"), "{host}".repeat(100)));
+    image.manifest.binding.extra = entries.collect();
+    let mut world = World::of(image, json!({"members": 3}));
+    world.settle_with_obstacles();
+    assert!(world.objects.binding.is_none());
+    let ready = world.condition("Ready");
+    assert!(ready.starts_with("False BindingTooLarge"), "{ready}");
+}

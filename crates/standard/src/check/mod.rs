@@ -16,8 +16,17 @@ use crate::verb::{EngineState, Verb};
 
 /// Maximum number of components. The time to validate them grows with its fourth power.
 const MAX_COMPONENTS: usize = 16;
-/// Maximum number of entries in `binding.extra`, and in `tls.extra`.
-const MAX_BINDING_KEYS: usize = 64;
+/// Maximum number of volumes. Each one is a volume claim of every member.
+const MAX_VOLUMES: usize = 16;
+/// Maximum number of entries in other lists, such as `ports` and `binding.extra`.
+const MAX_ENTRIES: usize = 64;
+/// Maximum number of members of a component, as in a Database's spec.
+const MAX_MEMBERS: u32 = 999;
+/// Maximum number of reported errors. Errors quote the manifest, so a small hostile manifest could
+/// otherwise exhaust the operator's memory.
+const MAX_ERRORS: usize = 50;
+/// Maximum length of an error's field and of its problem.
+const MAX_ERROR_CHARS: usize = 1024;
 
 /// A manifest validation error. The message names the field, the problem and the fix.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,12 +39,11 @@ pub struct ManifestError {
 }
 
 impl Manifest {
-    /// Validates the manifest and returns all errors. An empty list means that it is valid.
+    /// Validates the manifest and returns its first 50 errors. An empty list means that it is valid.
     pub fn check(&self) -> Vec<ManifestError> {
         let mut errors = Errors::default();
-        if self.components.len() > MAX_COMPONENTS {
-            let problem = format!("must have at most {MAX_COMPONENTS} entries");
-            errors.add("components", problem);
+        self.check_list_lengths(&mut errors);
+        if !errors.0.is_empty() {
             return errors.0;
         }
         if !crate::supports(&self.standard) {
@@ -101,6 +109,33 @@ impl Manifest {
             }
         }
         errors.0
+    }
+
+    /// Bounds the lists whose entries the operator repeats for each member or compares in pairs.
+    fn check_list_lengths(&self, errors: &mut Errors) {
+        let longest = |length: fn(&Component) -> usize| {
+            self.components.iter().map(length).max().unwrap_or_default()
+        };
+        let dependencies = longest(|it| it.depends_on.len());
+        let proxy_keys = longest(|it| it.proxy.as_ref().map_or(0, |it| it.binding_keys.len()));
+        let tls_keys = self.tls.as_ref().map_or(0, |it| it.extra.len());
+        for (field, length, limit) in [
+            ("components", self.components.len(), MAX_COMPONENTS),
+            ("components[].dependsOn", dependencies, MAX_COMPONENTS),
+            ("components[].proxy.bindingKeys", proxy_keys, MAX_ENTRIES),
+            ("volumes", self.volumes.len(), MAX_VOLUMES),
+            ("ports", self.ports.len(), MAX_ENTRIES),
+            ("secrets", self.secrets.len(), MAX_ENTRIES),
+            ("security.scratch", self.security.scratch.len(), MAX_ENTRIES),
+            ("binding.extra", self.binding.extra.len(), MAX_ENTRIES),
+            ("tls.extra", tls_keys, MAX_ENTRIES),
+            ("upgrade.order", self.upgrade.order.len(), MAX_COMPONENTS),
+            ("upgrade.ranges", self.upgrade.ranges.len(), MAX_ENTRIES),
+        ] {
+            if length > limit {
+                errors.add(field, format!("must have at most {limit} entries"));
+            }
+        }
     }
 
     fn check_settings(&self, errors: &mut Errors) {
@@ -193,6 +228,10 @@ impl Manifest {
                     format!("{field}.members"),
                     "`default` must be between `min` and `max`, and `max` must be at least 1",
                 );
+            }
+            if count.max > MAX_MEMBERS {
+                let problem = format!("must be at most {MAX_MEMBERS}");
+                errors.add(format!("{field}.members.max"), problem);
             }
             let is_even = |number: u32| number.is_multiple_of(2) && number > 0;
             if count.odd && (is_even(count.min) || is_even(count.default)) {
@@ -484,15 +523,15 @@ impl Manifest {
                 format!("`{secret}` is not listed in `secrets`"),
             );
         }
-        let tls_keys = self.tls.as_ref().map_or(0, |it| it.extra.len());
-        for (field, keys) in [
-            ("binding.extra", self.binding.extra.len()),
-            ("tls.extra", tls_keys),
-        ] {
-            if keys > MAX_BINDING_KEYS {
+        let tls_keys = self.tls.iter().flat_map(|it| it.extra.keys());
+        let tls_keys = tls_keys.map(|key| ("tls.extra", key));
+        let keys = self.binding.extra.keys().map(|key| ("binding.extra", key));
+        for (field, key) in keys.chain(tls_keys) {
+            if !is_valid_binding_key(key) {
                 errors.add(
-                    field,
-                    format!("must have at most {MAX_BINDING_KEYS} entries"),
+                    format!("{field}.{key}"),
+                    "the key must have 1 to 128 letters, digits, dots, dashes or underscores, and \
+                     must not start with a dot",
                 );
             }
         }
@@ -542,15 +581,24 @@ fn is_valid_version(version: &str) -> bool {
     version.len() <= 63 && version.split('.').all(is_valid_part)
 }
 
+/// Whether `key` is valid in a Secret, also with the prefix of a proxy or of external access.
+fn is_valid_binding_key(key: &str) -> bool {
+    let is_valid_char = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_' | '.');
+    (1..=128).contains(&key.len()) && !key.starts_with('.') && key.chars().all(is_valid_char)
+}
+
 #[derive(Default)]
 struct Errors(Vec<ManifestError>);
 
 impl Errors {
     fn add(&mut self, field: impl Into<String>, problem: impl Into<String>) {
-        self.0.push(ManifestError {
-            field: field.into(),
-            problem: problem.into(),
-        });
+        let shorten = |text: String| text.chars().take(MAX_ERROR_CHARS).collect();
+        if self.0.len() < MAX_ERRORS {
+            self.0.push(ManifestError {
+                field: shorten(field.into()),
+                problem: shorten(problem.into()),
+            });
+        }
     }
 
     fn name(&mut self, field: &str, name: &str) {

@@ -46,8 +46,19 @@ impl Login {
 
 /// Prefix of the connection (binding) Secret's keys that apply to clients outside Kubernetes.
 const EXTERNAL: &str = "external-";
-/// Limits the memory that an oversized password or template can make the operator allocate.
-const MAX_ENTRY_BYTES: usize = 128 << 10;
+/// Size limit of all expanded templates for one set of addresses, plus [`BYTES_PER_MEMBER`] for each
+/// member. It bounds the memory that a hostile manifest or password can make the operator allocate.
+const BASE_BYTES: usize = 8 << 10;
+const BYTES_PER_MEMBER: usize = 2 << 10;
+
+/// Why a binding Secret cannot be built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BindingError {
+    /// The cluster Secret does not have all required entries yet.
+    Incomplete,
+    /// The expanded templates exceed their size limit.
+    TooLarge,
+}
 
 /// The hosts and ports in the Secret from which applications read their connection details.
 pub struct Addresses {
@@ -91,16 +102,20 @@ impl Addresses {
     }
 }
 
-/// Builds the Database's binding Secret; `None` until the cluster Secret has all required entries.
+/// Builds the Database's binding Secret.
+///
+/// # Errors
+///
+/// Fails until the cluster Secret has all required entries, and if the result would be too large.
 pub fn binding(
     desired: &Desired,
     inside: &Addresses,
     outside: Option<&Addresses>,
     secret: &Secret,
-) -> Option<Object> {
+) -> Result<Object, BindingError> {
     let own = (
         names::binding_secret(&desired.name),
-        Login::of_type(desired, secret)?,
+        Login::of_type(desired, secret).ok_or(BindingError::Incomplete)?,
     );
     binding_of(desired, own, (inside, outside), secret)
 }
@@ -112,7 +127,7 @@ pub(crate) fn binding_of(
     (name, login): (String, Login),
     (inside, outside): (&Addresses, Option<&Addresses>),
     secret: &Secret,
-) -> Option<Object> {
+) -> Result<Object, BindingError> {
     let mut data = binding_entries(desired, &login, inside, secret)?;
     for (component, host) in &inside.proxies {
         let host = (host.clone(), inside.host.1);
@@ -122,11 +137,15 @@ pub(crate) fn binding_of(
             proxies: BTreeMap::new(),
         };
         let mut entries = binding_entries(desired, &login, &addresses, secret)?;
-        let keys = proxy_keys(desired.manifest.component(component)?);
+        let keys = desired
+            .manifest
+            .component(component)
+            .into_iter()
+            .flat_map(proxy_keys);
         data.extend(keys.filter_map(|(key, own)| Some((own, entries.remove(key)?))));
     }
-    let outside = outside.and_then(|it| external_entries(desired, &login, it, secret));
-    for (key, value) in outside.into_iter().flatten() {
+    let outside = outside.map(|it| external_entries(desired, &login, it, secret));
+    for (key, value) in outside.transpose()?.into_iter().flatten() {
         if key == "port" || data.get(&key) != Some(&value) {
             data.insert(format!("{EXTERNAL}{key}"), value);
         }
@@ -138,7 +157,7 @@ pub(crate) fn binding_of(
         "type": format!("servicebinding.io/{}", desired.manifest.binding.kind),
         "data": data,
     });
-    Some(Object::new(Kind::Secret, name, body))
+    Ok(Object::new(Kind::Secret, name, body))
 }
 
 /// Returns the binding keys that a proxy component repeats, each with the name of its copy.
@@ -156,7 +175,7 @@ fn external_entries(
     login: &Login,
     outside: &Addresses,
     secret: &Secret,
-) -> Option<BTreeMap<String, ByteString>> {
+) -> Result<BTreeMap<String, ByteString>, BindingError> {
     let mut entries = binding_entries(desired, login, outside, secret)?;
     if desired.manifest.discovery.iter().any(|it| it.needs_tls)
         && let Some(uri) = entries.get_mut("uri")
@@ -165,7 +184,7 @@ fn external_entries(
         let members_only = String::from_utf8_lossy(&uri.0).replace(&seed, "@");
         uri.0 = members_only.into_bytes();
     }
-    Some(entries)
+    Ok(entries)
 }
 
 /// Turns the desired connection (binding) Secret into a merge patch for the existing Secret `live`.
@@ -194,7 +213,7 @@ pub(crate) fn binding_entries(
     login: &Login,
     addresses: &Addresses,
     secret: &Secret,
-) -> Option<BTreeMap<String, ByteString>> {
+) -> Result<BTreeMap<String, ByteString>, BindingError> {
     let is_encrypted = desired.tls.as_ref().is_some_and(DesiredTls::is_bound);
     let binding = desired.manifest.binding_with(is_encrypted);
     let list = |one: &dyn Fn(&str, u16) -> String| {
@@ -215,23 +234,26 @@ pub(crate) fn binding_entries(
         ("hostnames", list(&|host, _| host.to_owned())),
         ("ports", list(&|_, port| port.to_string())),
     ];
+    let mut budget = BASE_BYTES + BYTES_PER_MEMBER * addresses.members.len();
     if let Some(template) = &binding.member {
         let members = addresses.members.iter().map(|(host, port)| {
             let own = [
                 ("host", Some(host.clone())),
                 ("port", Some(port.to_string())),
             ];
-            fill(template, &[&own[..], &values].concat())
+            fill(template, &[&own[..], &values].concat(), &mut budget)
         });
-        let members = members.collect::<Option<Vec<_>>>()?;
+        let members = members.collect::<Result<Vec<_>, _>>()?;
         values.push(("members", Some(members.join(","))));
     }
-    let mut entries = entries(&binding, &values)?;
+    let mut entries = entries(&binding, &values, &mut budget)?;
     if is_encrypted {
-        let roots = Keyring::of(Some(secret))?.roots();
+        let roots = Keyring::of(Some(secret))
+            .ok_or(BindingError::Incomplete)?
+            .roots();
         entries.insert(CA_BUNDLE.to_owned(), ByteString(roots.into_bytes()));
     }
-    Some(entries)
+    Ok(entries)
 }
 
 /// Builds the entries of the applications' connection (binding) Secret: the entries that the
@@ -239,44 +261,54 @@ pub(crate) fn binding_entries(
 fn entries(
     binding: &Binding,
     values: &[(&str, Option<String>)],
-) -> Option<BTreeMap<String, ByteString>> {
+    budget: &mut usize,
+) -> Result<BTreeMap<String, ByteString>, BindingError> {
     let mut entries = BTreeMap::from([
-        ("type".to_owned(), binding.kind.clone()),
+        ("type".to_owned(), spend(&binding.kind, budget)?.to_owned()),
         ("provider".to_owned(), "backlot".to_owned()),
-        ("uri".to_owned(), fill(&binding.uri, values)?),
+        ("uri".to_owned(), fill(&binding.uri, values, budget)?),
     ]);
     for (key, template) in &binding.extra {
-        entries.insert(key.clone(), fill(template, values)?);
+        entries.insert(key.clone(), fill(template, values, budget)?);
     }
     for (key, value) in values {
         if let Some(value) = value
             && !matches!(*key, "hostnames" | "ports" | "members")
         {
-            entries.insert((*key).to_owned(), value.clone());
+            entries.insert((*key).to_owned(), spend(value, budget)?.to_owned());
         }
     }
     let entries = entries.into_iter();
-    Some(
-        entries
-            .map(|(key, value)| (key, ByteString(value.into_bytes())))
-            .collect(),
-    )
+    Ok(entries
+        .map(|(key, value)| (key, ByteString(value.into_bytes())))
+        .collect())
 }
 
 /// Replaces each `{key}` in `template` with the first value for that key. Values are inserted
-/// literally. Returns `None` if the result exceeds [`MAX_ENTRY_BYTES`].
-fn fill(template: &str, values: &[(&str, Option<String>)]) -> Option<String> {
+/// literally, and the result is subtracted from `budget`.
+fn fill(
+    template: &str,
+    values: &[(&str, Option<String>)],
+    budget: &mut usize,
+) -> Result<String, BindingError> {
     let mut parts = template.split('{');
-    let mut text = parts.next().unwrap_or_default().to_owned();
+    let mut text = spend(parts.next().unwrap_or_default(), budget)?.to_owned();
     for part in parts {
         let replaced = part.split_once('}').and_then(|(word, rest)| {
             let (_, value) = values.iter().find(|(key, _)| *key == word)?;
             Some([value.as_deref().unwrap_or_default(), rest])
         });
-        text.extend(replaced.unwrap_or(["{", part]));
-        if text.len() > MAX_ENTRY_BYTES {
-            return None;
+        for piece in replaced.unwrap_or(["{", part]) {
+            text.push_str(spend(piece, budget)?);
         }
     }
-    Some(text)
+    Ok(text)
+}
+
+/// Subtracts the length of `text` from `budget`, in bytes, and returns `text`.
+fn spend<'a>(text: &'a str, budget: &mut usize) -> Result<&'a str, BindingError> {
+    *budget = budget
+        .checked_sub(text.len())
+        .ok_or(BindingError::TooLarge)?;
+    Ok(text)
 }

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::planning::desired::Desired;
 
-pub use binding::{Addresses, binding};
+pub use binding::{Addresses, BindingError, binding};
 pub(crate) use binding::{Login, binding_entries, binding_of, without_leftovers};
 pub use network_policy::network_policy;
 pub(crate) use pod::resources;
