@@ -222,24 +222,7 @@ impl Manifest {
         for (index, component) in self.components.iter().enumerate() {
             let field = format!("components[{index}]");
             errors.name(&format!("{field}.name"), &component.name);
-            let count = component.members;
-            if count.max == 0 || count.min > count.default || count.default > count.max {
-                errors.add(
-                    format!("{field}.members"),
-                    "`default` must be between `min` and `max`, and `max` must be at least 1",
-                );
-            }
-            if count.max > MAX_MEMBERS {
-                let problem = format!("must be at most {MAX_MEMBERS}");
-                errors.add(format!("{field}.members.max"), problem);
-            }
-            let is_even = |number: u32| number.is_multiple_of(2) && number > 0;
-            if count.odd && (is_even(count.min) || is_even(count.default)) {
-                errors.add(
-                    format!("{field}.members"),
-                    "sets `odd`, but `min` or `default` is even",
-                );
-            }
+            check_member_count(component, &field, errors);
             let before = &self.components[..index];
             if let Some(joined) = component
                 .joins
@@ -568,6 +551,27 @@ impl Manifest {
                 );
             }
         }
+    }
+}
+
+fn check_member_count(component: &Component, field: &str, errors: &mut Errors) {
+    let count = component.members;
+    if count.max == 0 || count.min > count.default || count.default > count.max {
+        errors.add(
+            format!("{field}.members"),
+            "`default` must be between `min` and `max`, and `max` must be at least 1",
+        );
+    }
+    if count.max > MAX_MEMBERS {
+        let problem = format!("must be at most {MAX_MEMBERS}");
+        errors.add(format!("{field}.members.max"), problem);
+    }
+    let is_even = |number: u32| number.is_multiple_of(2) && number > 0;
+    if count.odd && (is_even(count.min) || is_even(count.default)) {
+        errors.add(
+            format!("{field}.members"),
+            "sets `odd`, but `min` or `default` is even",
+        );
     }
 }
 
