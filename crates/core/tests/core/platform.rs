@@ -97,10 +97,14 @@ fn every_kind_of_pod_receives_the_defaults() {
         .into_iter()
         .map(|pod| (pod, json!("1")));
     for (pod, cpu_limit) in auxiliary.chain([(pod(&world, "orders-0"), Value::Null)]) {
+        // An inspection pod has no egress, so it stays outside the mesh.
+        let is_inspection =
+            pod["metadata"]["labels"]["app.kubernetes.io/name"] == "backlot-inspection";
+        let injection = if is_inspection { "disabled" } else { "enabled" };
         let expected = json!({
             "metadata": {
                 "labels": {"cost-center": "it", "istio.io/dataplane-mode": "none"},
-                "annotations": {"linkerd.io/inject": "enabled", "sidecar.istio.io/inject": "false"},
+                "annotations": {"linkerd.io/inject": injection, "sidecar.istio.io/inject": "false"},
             },
             "spec": {
                 "imagePullSecrets": [{"name": "regcred"}],

@@ -12,7 +12,7 @@ use serde::Deserialize;
 pub use metadata::last_inherited;
 pub(crate) use metadata::{is_managed_key, metadata_patch};
 pub use pod::PodDefaults;
-pub(crate) use pod::{PodDraft, Workload};
+pub(crate) use pod::{PodDraft, Workload, outside_meshes};
 
 /// The chart values `podDefaults`, `imagePullSecrets`, `inheritedMetadata` and `allow`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -24,6 +24,20 @@ const MESH_OPT_OUTS: [(&str, &str); 2] = [
     ("linkerd.io/inject", "disabled"),
 ];
 
+/// Returns metadata that keeps a pod out of service meshes, whatever the pod defaults request. Istio
+/// gives its labels precedence over the annotation.
+pub(crate) fn outside_meshes() -> Metadata {
+    let labels = [
+        ("sidecar.istio.io/inject", "false"),
+        ("istio.io/dataplane-mode", "none"),
+    ];
+    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    Metadata {
+        labels: labels.map(owned).into(),
+        annotations: MESH_OPT_OUTS.map(owned).into(),
+    }
+}
+
 /// Installation-wide defaults for all pods, from the Helm chart value `podDefaults`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

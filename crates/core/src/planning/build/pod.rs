@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::{Kind, Object, controlled_by, member_labels, owner};
 use crate::model::names;
-use crate::model::platform::{Platform, PodDraft, Workload};
+use crate::model::platform::{Platform, PodDraft, Workload, outside_meshes};
 use crate::model::snapshot::{OperatorFacts, UsableImage};
 use crate::planning::desired::{Desired, DesiredComponent};
 
@@ -400,7 +400,8 @@ pub fn inspection_pod(
         uid: DEFAULT_UID,
         pull_secrets: &PullSecretRef::names(&class.spec.image_pull_secrets),
         placement: &Placement::default(),
-        pod_metadata: &Metadata::default(),
+        // The pod has no egress, so a mesh proxy could not reach its control plane and start.
+        pod_metadata: &outside_meshes(),
         inherited: &InheritedMetadata::default(),
     });
     Object::new(Kind::Pod, name, body)
