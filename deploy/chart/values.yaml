@@ -129,8 +129,8 @@ connectionReaper:
 # Network access to the operator.
 networkPolicy:
   # Creates a NetworkPolicy that opens the operator's port 8080 only to its other replicas and to
-  # `metricsFrom`. Egress is not restricted. The operator connects to the API server and to port
-  # 7443 of members.
+  # `metricsFrom`, and policies that restrict the egress of inspection and masking pods. The
+  # operator's egress is not restricted. Each Database has its own policy regardless of this value.
   enabled: true
   # NetworkPolicy peers that may scrape the metrics of the operator and the hub, for example
   # `[{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]`.

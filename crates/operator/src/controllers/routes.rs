@@ -74,7 +74,12 @@ impl<A: Agents> Controller for RouteController<A> {
             && let Some(database) = operator.caches.databases.get(key)
         {
             if result.is_err() || operator.agents.has_initial_reports(key) {
-                let outcome = WriteOutcome::of(&result);
+                let outcome = match &result {
+                    Err(conflict @ ApplyError::NameConflict { .. }) => {
+                        WriteOutcome::Rejected(conflict.to_string())
+                    }
+                    other => WriteOutcome::of(other),
+                };
                 status::report(&operator.client, &*database, Source::Routes, &outcome)
                     .await
                     .map_err(Box::new)?;

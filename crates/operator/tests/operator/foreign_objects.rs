@@ -3,6 +3,7 @@
 use backlot_api::labels;
 use backlot_standard::manifest::Elections;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::ResourceExt;
 use serde_json::json;
 
@@ -133,6 +134,36 @@ async fn a_users_service_of_our_name_is_not_overwritten() {
         .unwrap();
     world.settle().await;
     assert!(binding(&world).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leftover_endpoint_slice_gets_no_share_of_the_traffic() {
+    let mut world = World::new(Elections::Engine);
+    let leftover: EndpointSlice = from(json!({
+        "metadata": {
+            "name": "orders-1",
+            "namespace": NAMESPACE,
+            "labels": {"kubernetes.io/service-name": NAME},
+        },
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": ["192.0.2.1"]}],
+    }));
+    world.server.create(&leftover).unwrap();
+    let database = world::database(NAME, json!({"members": 3}));
+    world.server.create(&database).unwrap();
+    world.steps(30).await;
+    assert!(world.server.get::<Service>(NAMESPACE, NAME).is_none());
+    let (_, reason, message) = world.condition(NAME, "Ready");
+    assert_eq!(reason, "NameConflict", "{message}");
+    assert!(
+        message.contains("EndpointSlice orders-1 exists"),
+        "{message}"
+    );
+    (world.server)
+        .delete::<EndpointSlice>(NAMESPACE, "orders-1", None)
+        .unwrap();
+    world.settle().await;
+    world.assert_ready();
 }
 
 #[tokio::test(start_paused = true)]

@@ -384,6 +384,20 @@ async fn reported_for_a_running_database() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_relabelled_endpoint_slice_is_reported() {
+    let mut fixture = Fixture::new();
+    fixture.steps(30).await;
+    let relabel = |it: &mut EndpointSlice| {
+        let labels = it.metadata.labels.get_or_insert_default();
+        labels.insert(backlot_api::labels::MANAGED_BY.into(), "other".into());
+    };
+    fixture.world.server.edit(NAMESPACE, NAME, relabel).unwrap();
+    fixture.steps(4).await;
+    let stalled = fixture.world.condition(NAME, "Stalled").2;
+    assert!(stalled.contains("EndpointSlice orders exists"), "{stalled}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn reported_for_accounts() {
     check(&[
         ("PATCH /databaseaccounts/", add_account, ACCOUNT),

@@ -24,7 +24,9 @@ use backlot_kubeio::writes::WriteOutcome;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{
+    Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
+};
 use kube::core::{ApiResource, DynamicResourceScope};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
@@ -50,7 +52,7 @@ pub enum ApplyError {
         source: Box<kube::Error>,
     },
     /// The object changed after it was read. The next reconcile plans again.
-    #[error("{kind:?} {name} was modified concurrently; the operator will retry")]
+    #[error("{} {name} was modified concurrently; the operator will retry", kind.resource().kind)]
     Stale {
         /// Kind of the object.
         kind: Kind,
@@ -59,8 +61,10 @@ pub enum ApplyError {
     },
     /// An object with this name exists and does not belong to the Database.
     #[error(
-        "{kind:?} {name} exists and does not belong to this Database. Delete it if it is unused, \
-         or create the Database under another name"
+        "{} {name} exists and does not belong to this Database. Delete it if it is unused, or \
+         create the Database under another name{}",
+        kind.resource().kind,
+        consequence(*kind)
     )]
     NameConflict {
         /// Kind of the object.
@@ -86,6 +90,14 @@ pub enum ApplyError {
     /// An object could not be converted to or from JSON.
     #[error("cannot convert a Kubernetes object to or from JSON: {0}")]
     Object(#[from] serde_json::Error),
+}
+
+/// Returns a sentence about the risk while an object of this kind is missing, if it is not obvious.
+fn consequence(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Policy => ". Until then, any running member's peer and admin ports are unprotected",
+        _ => "",
+    }
 }
 
 impl ApplyError {
@@ -116,6 +128,10 @@ impl ApplyError {
         let mut causes = status.details.iter().flat_map(|details| &details.causes);
         causes.any(|cause| cause.reason == "NamespaceTerminating")
     }
+}
+
+fn is_managed(object: &impl Resource) -> bool {
+    label(object, labels::MANAGED_BY) == Some(labels::MANAGED_BY_VALUE)
 }
 
 /// Writes the Kubernetes objects of Databases.
@@ -299,6 +315,9 @@ impl Writer {
     async fn create(&self, database: &Database, object: &Object) -> Result<(), ApplyError> {
         let key = &Key::of(database);
         let mut body: DynamicObject = serde_json::from_value(object.body.clone())?;
+        if object.kind == Kind::Service {
+            self.refuse_leftover_slices(key, &object.name).await?;
+        }
         // Pods receive their metadata with the other pod defaults.
         if object.kind != Kind::Pod {
             let kind = object.kind.resource().kind;
@@ -320,13 +339,36 @@ impl Writer {
         }
     }
 
+    /// Fails if a user's EndpointSlice names the Service that is about to be created. Such a slice
+    /// outlives the Service that it was written for, and would take a share of the new one's traffic.
+    async fn refuse_leftover_slices(&self, key: &Key, service: &str) -> Result<(), ApplyError> {
+        let kind = Kind::Slice;
+        let api: Api<DynamicObject> = self.api(&key.namespace, kind);
+        let of_service =
+            ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
+        let slices = api.list(&of_service).await;
+        let slices = slices.map_err(|source| failed("list", kind, service, source))?;
+        // Kubernetes deletes a slice that has an owner together with that owner.
+        let mut leftovers =
+            (slices.into_iter()).filter(|it| it.owner_references().is_empty() && !is_managed(it));
+        leftovers.next().map_or(Ok(()), |it| {
+            let name = it.name_any();
+            Err(ApplyError::NameConflict { kind, name })
+        })
+    }
+
     /// Returns the error for a create request that failed because the name exists: `NameConflict`
-    /// if the existing object has another cluster UID, and `Stale` otherwise.
+    /// if the existing object has another cluster UID or is an unmanaged EndpointSlice, and
+    /// `Stale` otherwise.
     async fn explain_conflict(&self, key: &Key, object: &Object) -> Result<(), ApplyError> {
         let live = self.get(&key.namespace, object.kind, &object.name).await?;
         let desired = object.body["metadata"]["labels"][labels::CLUSTER_UID].as_str();
         let (kind, name) = (object.kind, object.name.clone());
         match live {
+            // The operator can neither watch nor change it, so it would keep an outdated route.
+            Some(live) if kind == Kind::Slice && !is_managed(&live) => {
+                Err(ApplyError::NameConflict { kind, name })
+            }
             Some(live) if live.labels().get(labels::CLUSTER_UID).map(String::as_str) == desired => {
                 Err(ApplyError::Stale { kind, name })
             }
