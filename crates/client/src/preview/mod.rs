@@ -21,7 +21,7 @@ use backlot_core::model::names;
 use backlot_core::model::platform::{Allow, Platform};
 use backlot_core::model::quantity::{self, format_bytes};
 use backlot_core::model::snapshot::{
-    Answers, ExposurePolicy, Gateway, Objects, Observed, OperatorFacts, Snapshot,
+    Answers, ExposurePolicy, Gateway, ImageFacts, Objects, Observed, OperatorFacts, Snapshot,
 };
 use backlot_core::planning::desired::Desired;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
@@ -102,6 +102,9 @@ pub async fn plan(
     }
     let mut snapshot = observe(client, database, claims, pods, inspections).await?;
     add_quotas(client, &mut snapshot).await?;
+    if let ImageFacts::Usable(image) = &snapshot.image {
+        report.image = Some(image.pinned.clone());
+    }
     match validate::preview(&snapshot) {
         Ok(preview) => report.preview = preview,
         Err(refusals) => report.refused = refusals.into_iter().map(|it| it.message).collect(),

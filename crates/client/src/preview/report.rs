@@ -20,6 +20,9 @@ pub struct Report {
     /// Whether the Database has no members yet.
     #[serde(skip)]
     pub is_new: bool,
+    /// The image that the spec selects, pinned by digest, if it is usable.
+    #[serde(skip)]
+    pub image: Option<String>,
     /// Reasons why the spec would be refused. If there are any, there is no plan.
     pub refused: Vec<String>,
     /// The planned changes and steps.

@@ -138,12 +138,18 @@ impl Dialog<'_> {
     }
 
     /// Covers what can change without a new revision: the class's defaults in the manifest of a new
-    /// Database, and the version that an edit selects from the class. It omits the steps, because
+    /// Database, and the image that an edit selects from the class. It omits the steps, because
     /// their order changes with the leader.
     fn fingerprint(&self, review: &Review) -> Fingerprint {
         let manifest = (self.revision.is_empty()).then(|| review.proposal.write.yaml());
-        let preview = review.report.as_ref().map(|it| &it.preview);
-        let effects = preview.map(|it| (&it.changes, &it.point_of_no_return));
+        let report = review.report.as_ref();
+        let effects = report.map(|it| {
+            (
+                &it.image,
+                &it.preview.changes,
+                &it.preview.point_of_no_return,
+            )
+        });
         Fingerprint::of(&json!([manifest, effects]).to_string())
     }
 

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use axum::Router;
-use backlot_api::{Database, DatabaseBackup, DatabaseOperation};
+use backlot_api::{Database, DatabaseBackup, DatabaseClass, DatabaseImage, DatabaseOperation};
 use backlot_console::auth::{Loopback, review};
 use backlot_console::cluster::Cluster;
 use backlot_console::{Authenticator, Backend, Console};
+use backlot_core::class::image_name;
 use backlot_kubeio::deadline::with_deadlines;
 use backlot_testkit::fault::{Fault, When};
 use http::Request;
@@ -510,6 +511,32 @@ async fn a_plan_is_not_applied_if_its_manifest_has_changed_since_the_review() {
         let current = send(&format!("{form}&apply=1&reviewed={reviewed}")).await;
         assert_eq!(current.status(), 303, "{current:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_is_not_applied_if_the_class_has_another_image_of_the_same_version() {
+    let world = World::new().await;
+    let send = async |form: &str| {
+        let request = post("/databases/east/shop/cart/create", "same-origin");
+        call(app(&world), as_user("dba", request), form).await
+    };
+    let plan = send("class=fake").await.into_body();
+    let (_, reviewed) = plan.split_once(r#"name="reviewed" value=""#).expect(&plan);
+    let (reviewed, _) = reviewed.split_once('"').unwrap();
+
+    let (server, rebuilt) = (&world.server, "registry.example/fake@sha256:11");
+    let mut image = server.list::<DatabaseImage>("").swap_remove(0).spec;
+    image.image = rebuilt.to_owned();
+    let name = image_name(&image.manifest.engine, &image.manifest.version, rebuilt);
+    server.insert_unchecked::<DatabaseImage>(json!({"metadata": {"name": name}, "spec": image}));
+    let class = json!(server.get::<DatabaseClass>("", "fake").unwrap()).to_string();
+    server.delete::<DatabaseClass>("", "fake", None).unwrap();
+    let class = class.replace("@sha256:00", "@sha256:11");
+    server.insert_unchecked::<DatabaseClass>(serde_json::from_str(&class).unwrap());
+
+    let response = send(&format!("class=fake&apply=1&reviewed={reviewed}")).await;
+    assert_eq!(response.status(), 409, "{response:?}");
+    assert!(response.body().contains("The plan has changed"));
 }
 
 #[tokio::test(start_paused = true)]
