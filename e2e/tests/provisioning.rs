@@ -99,3 +99,44 @@ fn a_service_of_another_owner_gets_no_endpoints() -> Result<()> {
     })?;
     fixture.clean_up()
 }
+
+#[test]
+fn endpoints_of_another_owner_are_reported() -> Result<()> {
+    let Some(fixture) = fixture("foreign-endpoints")? else {
+        return Ok(());
+    };
+    let (kubectl, profile) = (&fixture.kubectl, profiles()?.swap_remove(0));
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": {"name": "db-1", "labels": {"kubernetes.io/service-name": "db"}},
+        "addressType": "IPv4",
+        "endpoints": [{"addresses": ["192.0.2.1"]}],
+    });
+    kubectl.apply(&slice.to_string())?;
+    let database = Database::new(kubectl, "db", &profile);
+    kubectl.apply(&database.manifest(1).to_string())?;
+    wait_degraded(&database, "NameConflict", "EndpointSlice db-1")?;
+    ensure!(
+        kubectl.get("service", "db")?.is_none(),
+        "the Service exists"
+    );
+    kubectl.run(&["delete", "endpointslice", "db-1"])?;
+    database.wait_ready(1)?;
+
+    // Kubernetes copies an Endpoints object to the slices of a Service that has no selector.
+    let service = kubectl.get("service", "db")?.context("no Service")?;
+    if service["spec"]["selector"].is_null() {
+        let endpoints = json!({
+            "apiVersion": "v1",
+            "kind": "Endpoints",
+            "metadata": {"name": "db"},
+            "subsets": [{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": 1}]}],
+        });
+        kubectl.apply(&endpoints.to_string())?;
+        wait_degraded(&database, "NameConflict", "Endpoints object named db")?;
+        kubectl.run(&["delete", "endpoints", "db"])?;
+        database.wait_ready(1)?;
+    }
+    fixture.clean_up()
+}

@@ -4,6 +4,12 @@
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Value of [`MANAGED_BY`].
 pub const MANAGED_BY_VALUE: &str = "backlot";
+/// Standard label: the Service to which an EndpointSlice adds endpoints.
+pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// Standard label: the controller of an EndpointSlice.
+pub const SLICE_MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+/// Value of [`SLICE_MANAGED_BY`] for the slices that Kubernetes derives from a Service's selector.
+pub const KUBERNETES_SLICE_CONTROLLER: &str = "endpointslice-controller.k8s.io";
 /// Standard label: the engine.
 pub const NAME: &str = "app.kubernetes.io/name";
 /// Standard label: the Database's name.

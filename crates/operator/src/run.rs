@@ -449,6 +449,7 @@ fn watch_namespaced(client: &Client, scope: &str, caches: &Caches, queues: &Queu
     ]);
     watch_kind(client, scope, Config::default(), &caches.databases, edited);
     watch_quotas(client, scope, caches, queues);
+    watch_foreign_slices(client, scope, caches, queues);
     let (work_queues, operations) = (queues.clone(), Arc::clone(&caches.operations));
     let on_operation = move |key| match operations.get(&key).and_then(|it| restored(&it)) {
         Some(database) => work_queues.backups.enqueue(&database),
@@ -539,6 +540,31 @@ fn watch_quotas(client: &Client, scope: &str, caches: &Caches, queues: &Queues) 
         }
     };
     watch_kind(client, scope, Config::default(), &caches.quotas, on_change);
+}
+
+/// Watches the EndpointSlices that could take a share of a Database's traffic. Few exist, because
+/// the selector excludes those of Services with a pod selector.
+fn watch_foreign_slices(client: &Client, scope: &str, caches: &Caches, queues: &Queues) {
+    let selector = format!(
+        "{},{}!={},{}!={}",
+        labels::SERVICE_NAME,
+        labels::MANAGED_BY,
+        labels::MANAGED_BY_VALUE,
+        labels::SLICE_MANAGED_BY,
+        labels::KUBERNETES_SLICE_CONTROLLER
+    );
+    let (queue, databases) = (Arc::clone(&queues.databases), Arc::clone(&caches.databases));
+    // The name of each Service of a Database starts with the Database's name.
+    let on_change = move |service: Key| {
+        for database in databases.in_namespace(&service.namespace) {
+            let key = Key::of(&*database);
+            if service.name.starts_with(&key.name) {
+                queue.enqueue_rate_limited(&key);
+            }
+        }
+    };
+    let config = Config::default().labels(&selector);
+    watch_kind(client, scope, config, &caches.foreign_slices, on_change);
 }
 
 /// Watches the users' ConfigMaps and Secrets that Databases may read.

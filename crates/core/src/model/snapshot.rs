@@ -126,6 +126,8 @@ pub struct Objects {
     pub tls_routes: Option<Vec<Shared<TlsRoute>>>,
     /// EndpointSlices that the operator writes.
     pub slices: Vec<Shared<EndpointSlice>>,
+    /// EndpointSlices of users and other controllers that may name one of the Database's Services.
+    pub foreign_slices: Vec<Shared<EndpointSlice>>,
     /// The Database's pod disruption budgets.
     pub budgets: Vec<Shared<PodDisruptionBudget>>,
     /// The Database's network policies.

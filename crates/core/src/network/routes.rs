@@ -3,7 +3,10 @@
 //! election term, and no write may decrease that pair.
 
 use backlot_api::database::GroupStatus;
-use backlot_api::labels::{LEADER_SERVICE_IP, READ_SERVICE_IP, ROUTE_EPOCH};
+use backlot_api::labels::{
+    KUBERNETES_SLICE_CONTROLLER, LEADER_SERVICE_IP, READ_SERVICE_IP, ROUTE_EPOCH, SERVICE_NAME,
+    SLICE_MANAGED_BY,
+};
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::Role;
@@ -43,7 +46,7 @@ pub fn routes(snapshot: &Snapshot, desired: &Desired) -> Vec<Write> {
             current_route(live(&writable)),
         ),
     };
-    let deletions = delete_foreign_slices(snapshot, [&writable, &read_only]);
+    let deletions = delete_selector_slices(snapshot, [&writable, &read_only]);
     let followers = followers(snapshot, live(&read_only));
     let is_deleted = snapshot.database.metadata.deletion_timestamp.is_some();
     let mut routes = [(writable, to_leader), (read_only, followers)];
@@ -101,12 +104,12 @@ pub(crate) fn is_routed(snapshot: &Snapshot, desired: &Desired, member: &str) ->
 
 /// Deletes EndpointSlices that Kubernetes created while these Services had a manually added
 /// selector. No other controller removes them, and they route to read-only or deleted members.
-fn delete_foreign_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
+fn delete_selector_slices(snapshot: &Snapshot, services: [&str; 2]) -> Vec<Write> {
     let slices = snapshot.objects.slices.iter().filter(|slice| {
-        let service = label(*slice, "kubernetes.io/service-name");
-        let manager = label(*slice, "endpointslice.kubernetes.io/managed-by");
+        let service = label(*slice, SERVICE_NAME);
+        let manager = label(*slice, SLICE_MANAGED_BY);
         service.is_some_and(|service| services.contains(&service))
-            && manager == Some("endpointslice-controller.k8s.io")
+            && manager == Some(KUBERNETES_SLICE_CONTROLLER)
     });
     let delete = slices.map(|slice| Write::Delete {
         target: Target::of(Kind::Slice, slice),

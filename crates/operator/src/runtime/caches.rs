@@ -24,7 +24,7 @@ use k8s_openapi::api::core::v1::{
     Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
     PodCondition, PodSpec, PodStatus, Secret, Service,
 };
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Resource, ResourceExt};
@@ -56,6 +56,8 @@ pub struct Caches {
     pub tls_routes_needed: Arc<tokio::sync::Notify>,
     /// Watch cache of endpoint slices.
     pub slices: Arc<Cache<EndpointSlice>>,
+    /// EndpointSlices that neither Backlot nor a Service's selector has created, by Service name.
+    pub foreign_slices: Arc<Cache<EndpointSlice>>,
     /// Watch cache of disruption budgets.
     pub budgets: Arc<Cache<PodDisruptionBudget>>,
     /// Watch cache of network policies.
@@ -131,6 +133,9 @@ impl Default for Caches {
             tls_routes: Cache::new(Rules::new(ours).with_strip(keep_own_annotations)),
             tls_routes_needed: Arc::default(),
             slices: new_encoded_cache(ours, strip_slice),
+            foreign_slices: Cache::new(
+                Rules::new(Grouping::Label(labels::SERVICE_NAME)).with_strip(strip_foreign_slice),
+            ),
             budgets: new_encoded_cache(ours, strip_budget),
             policies: new_encoded_cache(ours, keep_own_annotations),
             images: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
@@ -320,7 +325,7 @@ impl Caches {
             && self.quotas.first_list(scope) != FirstList::Pending
     }
 
-    fn first_lists(&self, scope: &str) -> [FirstList; 8] {
+    fn first_lists(&self, scope: &str) -> [FirstList; 9] {
         [
             self.databases.first_list(scope),
             self.pods.first_list(scope),
@@ -328,6 +333,7 @@ impl Caches {
             self.secrets.first_list(scope),
             self.services.first_list(scope),
             self.slices.first_list(scope),
+            self.foreign_slices.first_list(scope),
             self.budgets.first_list(scope),
             self.policies.first_list(scope),
         ]
@@ -582,6 +588,22 @@ fn strip_slice(slice: &mut EndpointSlice) {
         slice.endpoints.clear();
         slice.ports = None;
     }
+}
+
+/// Keeps only the slice's Service and whether it has endpoints, so that other changes trigger no
+/// reconcile.
+fn strip_foreign_slice(slice: &mut EndpointSlice) {
+    let metadata = &mut slice.metadata;
+    (
+        metadata.annotations,
+        metadata.finalizers,
+        metadata.owner_references,
+    ) = (None, None, None);
+    slice
+        .labels_mut()
+        .retain(|key, _| key == labels::SERVICE_NAME);
+    slice.endpoints = vec![Endpoint::default(); slice.endpoints.len().min(1)];
+    slice.ports = None;
 }
 
 fn strip_budget(budget: &mut PodDisruptionBudget) {

@@ -136,34 +136,36 @@ async fn a_users_service_of_our_name_is_not_overwritten() {
     assert!(binding(&world).is_some());
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_leftover_endpoint_slice_gets_no_share_of_the_traffic() {
-    let mut world = World::new(Elections::Engine);
-    let leftover: EndpointSlice = from(json!({
-        "metadata": {
-            "name": "orders-1",
-            "namespace": NAMESPACE,
-            "labels": {"kubernetes.io/service-name": NAME},
-        },
+/// Adds a user's EndpointSlice to the write Service, and checks that it is reported.
+async fn add_foreign_slice(world: &mut World) {
+    let slice: EndpointSlice = from(json!({
+        "metadata": {"name": "legacy", "namespace": NAMESPACE, "labels": {labels::SERVICE_NAME: NAME}},
         "addressType": "IPv4",
         "endpoints": [{"addresses": ["192.0.2.1"]}],
     }));
-    world.server.create(&leftover).unwrap();
-    let database = world::database(NAME, json!({"members": 3}));
-    world.server.create(&database).unwrap();
+    world.server.create(&slice).unwrap();
     world.steps(30).await;
-    assert!(world.server.get::<Service>(NAMESPACE, NAME).is_none());
     let (_, reason, message) = world.condition(NAME, "Ready");
     assert_eq!(reason, "NameConflict", "{message}");
-    assert!(
-        message.contains("EndpointSlice orders-1 exists"),
-        "{message}"
-    );
-    (world.server)
-        .delete::<EndpointSlice>(NAMESPACE, "orders-1", None)
-        .unwrap();
-    world.settle().await;
-    world.assert_ready();
+    assert!(message.contains("EndpointSlice legacy"), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_endpoint_slice_is_reported_and_prevents_a_new_service() {
+    let mut world = World::new(Elections::Engine);
+    let database = world::database(NAME, json!({"members": 3}));
+    world.server.create(&database).unwrap();
+    world.watch();
+    for service_exists in [false, true] {
+        add_foreign_slice(&mut world).await;
+        let service = world.server.get::<Service>(NAMESPACE, NAME);
+        assert_eq!(service.is_some(), service_exists);
+        (world.server)
+            .delete::<EndpointSlice>(NAMESPACE, "legacy", None)
+            .unwrap();
+        world.settle().await;
+        world.assert_ready();
+    }
 }
 
 #[tokio::test(start_paused = true)]

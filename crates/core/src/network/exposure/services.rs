@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use backlot_api::Reason;
 use backlot_api::database::{ExposureType, GroupStatus};
-use backlot_api::labels::{EXPOSED, GATEWAY, ORDINAL};
+use backlot_api::labels::{EXPOSED, GATEWAY, ORDINAL, SERVICE_NAME};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::{Member, active_exposure, client_members, external_port, gateway, kind_of};
+use crate::model::reason::{Activity, stuck};
 use crate::model::snapshot::{Snapshot, annotation, label, named};
 use crate::model::{names, pods};
 use crate::network::link_endpoint;
@@ -83,6 +85,13 @@ pub(crate) fn services(
         .filter(|live| all.iter().all(|it| it.name != live.name_any()));
     plan.writes
         .extend(obsolete.filter_map(|it| close(snapshot, it)));
+    all.retain(|service| {
+        let conflict = foreign_endpoints(snapshot, &service.name);
+        let exists = named(&snapshot.objects.services, &service.name).is_some();
+        let may_write = exists || conflict.is_none();
+        plan.activities.extend(conflict);
+        may_write
+    });
     plan.writes.extend(all.into_iter().filter_map(|service| {
         let live = named(&snapshot.objects.services, &service.name);
         match live.filter(|_| routes.iter().all(|it| it.name != service.name)) {
@@ -97,6 +106,21 @@ pub(crate) fn services(
             .filter(|it| named(&snapshot.objects.services, &it.name).is_some())
             .filter_map(|it| gateway::reconcile(snapshot, it)),
     );
+}
+
+/// Reports an EndpointSlice of another owner that takes a share of a Service's traffic. Kubernetes
+/// merges slices by Service name, and a hand-written one outlives the Service that it was made for.
+fn foreign_endpoints(snapshot: &Snapshot, service: &str) -> Option<Activity> {
+    let mut slices = snapshot.objects.foreign_slices.iter();
+    let slice =
+        slices.find(|it| label(*it, SERVICE_NAME) == Some(service) && !it.endpoints.is_empty())?;
+    let message = format!(
+        "EndpointSlice {} does not belong to this Database, but sends traffic for Service {service} \
+         to its own addresses. Delete it, and any Endpoints object named {service}, or create the \
+         Database under another name",
+        slice.name_any()
+    );
+    Some(stuck(Reason::NameConflict, message))
 }
 
 /// Builds the Service that a linked Database connects to, while a LinkGrant allows the link.

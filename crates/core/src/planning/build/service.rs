@@ -190,8 +190,8 @@ pub fn slice(
     endpoints: &[Endpoint],
 ) -> Object {
     let mut metadata = meta(desired);
-    metadata["labels"]["kubernetes.io/service-name"] = json!(service);
-    metadata["labels"]["endpointslice.kubernetes.io/managed-by"] = json!(MANAGED_BY_VALUE);
+    metadata["labels"][backlot_api::labels::SERVICE_NAME] = json!(service);
+    metadata["labels"][backlot_api::labels::SLICE_MANAGED_BY] = json!(MANAGED_BY_VALUE);
     metadata["labels"][backlot_api::labels::EXCLUDE_FROM_BACKUP] = json!("true");
     metadata["annotations"] = json!({ROUTE_EPOCH: epoch});
 

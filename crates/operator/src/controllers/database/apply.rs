@@ -24,9 +24,7 @@ use backlot_kubeio::writes::WriteOutcome;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use kube::api::{
-    Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams, Preconditions,
-};
+use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::{ApiResource, DynamicResourceScope};
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
@@ -315,9 +313,6 @@ impl Writer {
     async fn create(&self, database: &Database, object: &Object) -> Result<(), ApplyError> {
         let key = &Key::of(database);
         let mut body: DynamicObject = serde_json::from_value(object.body.clone())?;
-        if object.kind == Kind::Service {
-            self.refuse_leftover_slices(key, &object.name).await?;
-        }
         // Pods receive their metadata with the other pod defaults.
         if object.kind != Kind::Pod {
             let kind = object.kind.resource().kind;
@@ -337,24 +332,6 @@ impl Writer {
             Err(error) if code(&error) == Some(409) => self.explain_conflict(key, object).await,
             Err(source) => Err(failed("create", object.kind, &object.name, source)),
         }
-    }
-
-    /// Fails if a user's EndpointSlice names the Service that is about to be created. Such a slice
-    /// outlives the Service that it was written for, and would take a share of the new one's traffic.
-    async fn refuse_leftover_slices(&self, key: &Key, service: &str) -> Result<(), ApplyError> {
-        let kind = Kind::Slice;
-        let api: Api<DynamicObject> = self.api(&key.namespace, kind);
-        let of_service =
-            ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
-        let slices = api.list(&of_service).await;
-        let slices = slices.map_err(|source| failed("list", kind, service, source))?;
-        // Kubernetes deletes a slice that has an owner together with that owner.
-        let mut leftovers =
-            (slices.into_iter()).filter(|it| it.owner_references().is_empty() && !is_managed(it));
-        leftovers.next().map_or(Ok(()), |it| {
-            let name = it.name_any();
-            Err(ApplyError::NameConflict { kind, name })
-        })
     }
 
     /// Returns the error for a create request that failed because the name exists: `NameConflict`

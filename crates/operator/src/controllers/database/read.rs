@@ -97,7 +97,12 @@ impl Caches {
             let name = it.name_any();
             name.starts_with(&prefix) && !name.ends_with(names::ACCOUNT_SUFFIX)
         });
+        let mut foreign_slices = self.foreign_slices.in_namespace(&key.namespace);
+        foreign_slices.retain(|it| {
+            label(&**it, labels::SERVICE_NAME).is_some_and(|service| service.starts_with(&key.name))
+        });
         Objects {
+            foreign_slices: foreign_slices.into_iter().map(Shared::from).collect(),
             files: files.cloned().collect(),
             account_bindings: account_bindings.cloned().collect(),
             tls_routes: has_routes.then(|| of(&self.tls_routes, key)),

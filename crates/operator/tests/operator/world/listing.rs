@@ -28,6 +28,7 @@ pub struct Listing {
     pub secrets: Vec<Secret>,
     pub services: Vec<Service>,
     pub slices: Vec<EndpointSlice>,
+    foreign_slices: Vec<EndpointSlice>,
     pub budgets: Vec<PodDisruptionBudget>,
     pub policies: Vec<NetworkPolicy>,
     quotas: Vec<DatabaseQuota>,
@@ -47,6 +48,19 @@ where
 {
     let has_label = |object: &K| object.labels().get(key).is_some_and(|it| it == value);
     server.list::<K>("").into_iter().filter(has_label).collect()
+}
+
+fn foreign_slices(server: &ApiServer) -> Vec<EndpointSlice> {
+    let mut slices: Vec<EndpointSlice> = server.list("");
+    slices.retain(|it| {
+        let has = |key, value| it.labels().get(key).is_some_and(|it| it == value);
+        !has(labels::MANAGED_BY, labels::MANAGED_BY_VALUE)
+            && !has(
+                labels::SLICE_MANAGED_BY,
+                labels::KUBERNETES_SLICE_CONTROLLER,
+            )
+    });
+    slices
 }
 
 /// Replaces the content of a cache, as a relist does.
@@ -69,6 +83,7 @@ impl Listing {
             secrets: ours(server),
             services: ours(server),
             slices: ours(server),
+            foreign_slices: foreign_slices(server),
             budgets: ours(server),
             policies: ours(server),
             quotas: server.list(""),
@@ -87,6 +102,7 @@ impl Listing {
         fill(&caches.secrets, &self.secrets);
         fill(&caches.services, &self.services);
         fill(&caches.slices, &self.slices);
+        fill(&caches.foreign_slices, &self.foreign_slices);
         fill(&caches.budgets, &self.budgets);
         fill(&caches.policies, &self.policies);
         fill(&caches.quotas, &self.quotas);
