@@ -116,7 +116,7 @@ fn endpoints_of_another_owner_are_reported() -> Result<()> {
     kubectl.apply(&slice.to_string())?;
     let database = Database::new(kubectl, "db", &profile);
     kubectl.apply(&database.manifest(1).to_string())?;
-    wait_degraded(&database, "NameConflict", "EndpointSlice db-1")?;
+    wait_degraded(&database, "ForeignEndpoints", "EndpointSlice db-1")?;
     ensure!(
         kubectl.get("service", "db")?.is_none(),
         "the Service exists"
@@ -134,7 +134,7 @@ fn endpoints_of_another_owner_are_reported() -> Result<()> {
             "subsets": [{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": 1}]}],
         });
         kubectl.apply(&endpoints.to_string())?;
-        wait_degraded(&database, "NameConflict", "Endpoints object named db")?;
+        wait_degraded(&database, "ForeignEndpoints", "Endpoints object named db")?;
         kubectl.run(&["delete", "endpoints", "db"])?;
         database.wait_ready(1)?;
     }

@@ -77,8 +77,12 @@ pub enum Reason {
     LeaderWritable,
     /// Members of a database without a single leader accept writes.
     MembersServing,
-    /// The database has no leader that accepts writes, or its Service does not route to that leader.
+    /// The database has no leader that accepts writes.
     NoWritableLeader,
+    /// The leader accepts writes, but the write Service does not route to it.
+    LeaderNotRouted,
+    /// An EndpointSlice of another owner takes part of the traffic of one of the Database's Services.
+    ForeignEndpoints,
     /// No member serves clients.
     NoServingMember,
     /// Too few voting members are reachable to accept writes.

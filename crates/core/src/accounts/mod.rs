@@ -250,7 +250,7 @@ fn updated_account(
         refuse(
             Reason::BindingPending,
             format!(
-                "Secret {name} is being written. If this persists, check for an unrelated Secret with that name, and for a NameConflict in the status of the Database"
+                "Secret {name} is being written. If this persists, check for an unrelated Secret with that name, and for NameConflict or BindingTooLarge in the status of the Database"
             ),
         )
     };

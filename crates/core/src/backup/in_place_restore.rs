@@ -141,9 +141,11 @@ fn settled(facts: &Facts<'_>, operation: &DatabaseOperation) -> Option<Operation
     )) = database.zip(switch)
     {
         let ready = database.find_condition("Ready");
-        let is_up = ready
-            .is_some_and(|it| it.status == "True" || it.reason == Reason::WritesBlocked)
-            || stopping::is_stopped(database);
+        let is_up = ready.is_some_and(|it| {
+            it.status == "True"
+                || it.reason == Reason::WritesBlocked
+                || it.reason == Reason::ForeignEndpoints
+        }) || stopping::is_stopped(database);
         return Some(if is_up && origin::pending_switch(database).is_none() {
             Complete(format!(
                 "{restored}. The volume claims and Secret from before the restore are kept \

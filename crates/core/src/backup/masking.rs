@@ -91,15 +91,16 @@ pub(super) fn advance(
             // The Service has no endpoints yet.
             inside.host = inside.members.first()?.clone();
             let secret = subject.snapshot.objects.secret.as_ref()?;
-            build::binding_entries(
-                desired,
-                &build::Login::of_type(desired, secret)?,
-                &inside,
-                secret,
-            )
-            .ok()
+            let login = build::Login::of_type(desired, secret)?;
+            Some(build::binding_entries(desired, &login, &inside, secret))
         });
-    if let Some(binding) = binding {
+    if binding == Some(Err(build::BindingError::TooLarge)) {
+        return Err(failed(format!(
+            "the connection details for the mask {name} are too large. Use a database image with \
+             shorter binding templates"
+        )));
+    }
+    if let Some(Ok(binding)) = binding {
         mover::request_job(
             facts,
             subject,

@@ -69,6 +69,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
+use crate::database::status::routing;
 use crate::lifecycle::stopping;
 use crate::model::reason::truncate;
 use crate::model::snapshot::Snapshot;
@@ -356,13 +357,14 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether the Database is `Ready`, or is unready only because of a running restore, a pending
-    /// external address, a rejected Kubernetes API write, a postponed leader change or an engine
-    /// resource limit.
+    /// external address, the routing of clients, a rejected Kubernetes API write, a postponed leader
+    /// change or an engine resource limit.
     fn is_ready(self) -> bool {
         self.database().status.as_ref().is_some_and(|status| {
             let available = find(&status.conditions, "Available");
             let ready = find(&status.conditions, "Ready");
             is_true(&status.conditions, "Ready")
+                || ready.is_some_and(|it| has_reason(it, &routing::REASONS))
                 || ready.is_some_and(|it| {
                     has_reason(
                         it,

@@ -24,9 +24,10 @@ use crate::records::origin;
 const STALL_DELAY: SignedDuration = SignedDuration::from_mins(1);
 /// Reasons of the `Degraded` condition that mark a Database as stalled, in addition to
 /// [`NEEDS_INTERVENTION`].
-const BLOCKING: [Reason; 8] = [
+const BLOCKING: [Reason; 9] = [
     Reason::BindingTooLarge,
     Reason::CertificateNotIssued,
+    Reason::ForeignEndpoints,
     Reason::ImportBlocked,
     Reason::ImportCancelled,
     Reason::NameConflict,

@@ -29,6 +29,8 @@ pub struct Plan {
     /// The work in progress and the problems to report in the status. The first entry is shown to
     /// users.
     pub activities: Vec<Activity>,
+    /// Describes an EndpointSlice of another owner that names one of the Database's Services.
+    pub foreign_endpoints: Option<String>,
     /// The change that is waiting for user action, to report in `status.pendingPlan`.
     pub pending_plan: Option<PendingPlan>,
     /// The TLS state to report in the Database's status; `None` if TLS was not evaluated.

@@ -4,6 +4,7 @@ use backlot_api::job::Task;
 use backlot_api::{DatabaseBackup, Shared};
 use backlot_core::backup::mover::Work;
 use backlot_core::backup::{self, BackupAction, probes};
+use backlot_core::database::status::status;
 use backlot_core::lifecycle::validate;
 use backlot_core::network::routes;
 use jiff::SignedDuration;
@@ -71,6 +72,11 @@ fn unmasked_copy_is_neither_exposed_nor_backed_up() {
         run(fixture);
     };
     assert!(!is_open(&fixture));
+    let spec = fixture.world.database.spec.clone();
+    fixture.world.edit(json!({"config": {"live-limit": 1}}));
+    let refusals = fixture.world.refusals().concat();
+    assert!(refusals.contains("until the copy is masked"), "{refusals}");
+    fixture.world.database.spec = spec;
     end(&mut fixture, 1);
     fixture.assert("Restored", "False MaskFailed");
     fixture.assert("Degraded", "True");
@@ -429,4 +435,33 @@ fn store_is_probed_after_each_edit_and_until_it_is_available() {
         ])
     );
     assert_eq!(pod, None);
+}
+
+#[test]
+fn backups_start_although_clients_are_not_routed() {
+    for has_foreign_slice in [false, true] {
+        let mut fixture = Fixture::new(json!({"members": 3}));
+        run(&mut fixture);
+        fixture
+            .world
+            .edit(json!({"backup": {"storeName": "vault"}}));
+        fixture.world.settle();
+        let slices = &mut fixture.world.objects.slices;
+        let reason = if has_foreign_slice {
+            let mut copy = slices[0].clone();
+            copy.metadata.name = Some("copy".into());
+            slices.push(copy);
+            "False ForeignEndpoints"
+        } else {
+            slices.clear();
+            "False LeaderNotRouted"
+        };
+        let snapshot = fixture.world.snapshot();
+        let (validation, plan) = (validate::validate(&snapshot), fixture.world.plan());
+        fixture.world.database.status = Some(status(&snapshot, &validation, &plan));
+        fixture.assert("Ready", reason);
+        fixture.settle();
+        fixture.assert("Ready", reason);
+        assert_eq!(fixture.backups.len(), 1);
+    }
 }

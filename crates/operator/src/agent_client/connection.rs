@@ -43,7 +43,7 @@ const CONNECTION_TTL: Duration = Duration::from_secs(3);
 /// Maximum size of a response or a watch line, in bytes. A report is usually a few KiB, and takes
 /// sixteen times as much memory once parsed.
 pub const MAX_REPORT_BYTES: usize = 256 << 10;
-/// Maximum size of a manifest response, in bytes. A manifest may contain 1 MiB of YAML.
+/// Maximum size of a manifest response, in bytes. The response is JSON (SPEC §3).
 pub const MAX_MANIFEST_BYTES: usize = 1 << 20;
 /// Size of the read buffer of a call. Hundreds of connections are open while a fleet is created.
 const READ_BUFFER_BYTES: usize = 2 << 10;

@@ -146,7 +146,7 @@ async fn add_foreign_slice(world: &mut World) {
     world.server.create(&slice).unwrap();
     world.steps(30).await;
     let (_, reason, message) = world.condition(NAME, "Ready");
-    assert_eq!(reason, "NameConflict", "{message}");
+    assert_eq!(reason, "ForeignEndpoints", "{message}");
     assert!(message.contains("EndpointSlice legacy"), "{message}");
 }
 

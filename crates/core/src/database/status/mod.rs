@@ -2,6 +2,7 @@
 //! module.
 
 mod members;
+pub(crate) mod routing;
 mod verdict;
 mod version;
 mod warnings;
@@ -70,6 +71,7 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
         None => (unobserved(previous), vec![]),
     };
     if let Some(desired) = &validation.effective {
+        routing::record(snapshot, desired, plan, &mut status, &mut verdicts);
         record_exposure(
             exposure::readiness(snapshot, desired, &plan.groups),
             &mut status,

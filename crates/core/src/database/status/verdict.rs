@@ -11,15 +11,12 @@ use jiff::SignedDuration;
 use super::members::agent;
 use crate::lifecycle::validate::Refusal;
 use crate::model::conditions::Conditions;
-use crate::model::names;
 use crate::model::snapshot::{Observed, Snapshot};
-use crate::network::routes;
 use crate::planning::build::has_leader;
 use crate::planning::cluster;
 use crate::planning::desired::Desired;
 use crate::planning::plan::{Activity, Plan};
 use crate::records::link_record::LinkRecord;
-use crate::records::origin;
 
 /// A condition without its transition time and observed generation.
 pub(crate) struct Verdict {
@@ -168,11 +165,6 @@ pub(super) fn available(
                 let why = cluster::describe_health(health);
                 unavailable(Reason::NoQuorum, format!("leader {leader} reports: {why}"))
             }
-            Some(health) if health.ready && lacks_route(snapshot, desired, leader) => {
-                let service = names::service(&desired.name);
-                let message = format!("Service {service} does not route to leader {leader}");
-                unavailable(Reason::NoWritableLeader, message)
-            }
             Some(health) if health.ready => {
                 let message = format!("{leader} accepts writes{level}");
                 verdict("Available", true, Reason::LeaderWritable, message)
@@ -205,12 +197,6 @@ pub(super) fn available(
     } else {
         unavailable(Reason::NoServingMember, NO_WRITABLE_MEMBER.to_owned())
     }
-}
-
-/// Whether clients should reach the leader, but the write Service does not list it. A restore that
-/// withholds the route reports its own reason.
-fn lacks_route(snapshot: &Snapshot, desired: &Desired, leader: &str) -> bool {
-    !origin::is_closed(snapshot, &desired.manifest) && !routes::is_routed(snapshot, desired, leader)
 }
 
 /// Returns `Available=False` if the engine rejects writes because it reached a resource limit. Does

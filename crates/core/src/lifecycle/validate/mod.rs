@@ -55,6 +55,7 @@ const RULES: &[fn(&Draft<'_>) -> Vec<Refusal>] = &[
     sizes::cpu_request_is_in_range,
     bootstrap_member::is_unchanged,
     restore::is_possible,
+    restore::masking_keeps_settings,
     import::is_possible,
     import::keeps_running,
     members::durability_is_offered,

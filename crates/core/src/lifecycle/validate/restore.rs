@@ -1,6 +1,7 @@
 //! Validates `spec.restoreFrom`.
 
 use backlot_api::Reason;
+use backlot_api::database::DatabaseSpec;
 use backlot_api::labels;
 use backlot_standard::manifest::Manifest;
 use kube::ResourceExt as _;
@@ -10,7 +11,7 @@ use super::draft::Draft;
 use crate::model::names;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::annotation;
-use crate::records::{origin, staging};
+use crate::records::{bootstrap_record, origin, staging};
 
 pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
     let (Some(from), database) = (&draft.spec.restore_from, &draft.snapshot.database) else {
@@ -64,6 +65,32 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         return vec![];
     };
     vec![refuse(Reason::RestoreRefused, problem)]
+}
+
+/// Settings can decide which data a masking image sees. The check after masking must run with the
+/// same ones, or it could miss data that was hidden from the image.
+pub(super) fn masking_keeps_settings(draft: &Draft<'_>) -> Vec<Refusal> {
+    let database = &draft.snapshot.database;
+    let is_masking = origin::unfinished(database).is_some_and(|it| it.mask_name.is_some())
+        && !origin::is_loading(database)
+        && bootstrap_record::was_never_open(draft.snapshot, &draft.image.manifest);
+    let settings = |spec: &DatabaseSpec| {
+        let components = spec.components.iter().filter(|it| !it.config.is_empty());
+        let components: Vec<_> = components
+            .map(|it| (it.name.clone(), it.config.clone()))
+            .collect();
+        (spec.config.clone(), components)
+    };
+    let accepted = database
+        .status
+        .as_ref()
+        .and_then(|it| it.accepted_spec.as_deref());
+    if !is_masking || accepted.is_none_or(|it| settings(it) == settings(draft.spec)) {
+        return vec![];
+    }
+    let message = "spec.config: settings cannot change until the copy is masked and checked. Revert \
+                   the edit, or create the copy again with the new settings";
+    vec![refuse(Reason::RestoreRefused, message)]
 }
 
 fn restores_positions(manifest: &Manifest) -> bool {

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backlot_api::Reason;
 use backlot_api::database::{ExposureType, GroupStatus};
-use backlot_api::labels::{EXPOSED, GATEWAY, ORDINAL, SERVICE_NAME};
+use backlot_api::labels::{
+    EXPOSED, GATEWAY, KUBERNETES_SLICE_CONTROLLER, ORDINAL, SERVICE_NAME, SLICE_MANAGED_BY,
+};
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::{Member, active_exposure, client_members, external_port, gateway, kind_of};
-use crate::model::reason::{Activity, stuck};
 use crate::model::snapshot::{Snapshot, annotation, label, named};
 use crate::model::{names, pods};
 use crate::network::link_endpoint;
@@ -89,7 +89,7 @@ pub(crate) fn services(
         let conflict = foreign_endpoints(snapshot, &service.name);
         let exists = named(&snapshot.objects.services, &service.name).is_some();
         let may_write = exists || conflict.is_none();
-        plan.activities.extend(conflict);
+        plan.foreign_endpoints = plan.foreign_endpoints.take().or(conflict);
         may_write
     });
     plan.writes.extend(all.into_iter().filter_map(|service| {
@@ -108,19 +108,26 @@ pub(crate) fn services(
     );
 }
 
-/// Reports an EndpointSlice of another owner that takes a share of a Service's traffic. Kubernetes
+/// Describes an EndpointSlice of another owner that takes a share of a Service's traffic. Kubernetes
 /// merges slices by Service name, and a hand-written one outlives the Service that it was made for.
-fn foreign_endpoints(snapshot: &Snapshot, service: &str) -> Option<Activity> {
-    let mut slices = snapshot.objects.foreign_slices.iter();
-    let slice =
-        slices.find(|it| label(*it, SERVICE_NAME) == Some(service) && !it.endpoints.is_empty())?;
+fn foreign_endpoints(snapshot: &Snapshot, service: &str) -> Option<String> {
+    let objects = &snapshot.objects;
+    let unlabelled = objects.foreign_slices.iter();
+    let unlabelled = unlabelled.filter(|it| !it.endpoints.is_empty());
+    // A copy of the operator's slice, or of the Service's metadata, has the operator's labels.
+    let labelled = objects.slices.iter().filter(|it| {
+        it.name_any() != service
+            && label(*it, SLICE_MANAGED_BY) != Some(KUBERNETES_SLICE_CONTROLLER)
+    });
+    let mut slices = unlabelled.chain(labelled);
+    let slice = slices.find(|it| label(*it, SERVICE_NAME) == Some(service))?;
     let message = format!(
         "EndpointSlice {} does not belong to this Database, but sends traffic for Service {service} \
          to its own addresses. Delete it, and any Endpoints object named {service}, or create the \
          Database under another name",
         slice.name_any()
     );
-    Some(stuck(Reason::NameConflict, message))
+    Some(message)
 }
 
 /// Builds the Service that a linked Database connects to, while a LinkGrant allows the link.

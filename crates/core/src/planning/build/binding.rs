@@ -234,19 +234,23 @@ pub(crate) fn binding_entries(
         ("hostnames", list(&|host, _| host.to_owned())),
         ("ports", list(&|_, port| port.to_string())),
     ];
-    let mut budget = BASE_BYTES + BYTES_PER_MEMBER * addresses.members.len();
+    let mut remaining_bytes = BASE_BYTES + BYTES_PER_MEMBER * addresses.members.len();
     if let Some(template) = &binding.member {
         let members = addresses.members.iter().map(|(host, port)| {
             let own = [
                 ("host", Some(host.clone())),
                 ("port", Some(port.to_string())),
             ];
-            fill(template, &[&own[..], &values].concat(), &mut budget)
+            fill(
+                template,
+                &[&own[..], &values].concat(),
+                &mut remaining_bytes,
+            )
         });
         let members = members.collect::<Result<Vec<_>, _>>()?;
         values.push(("members", Some(members.join(","))));
     }
-    let mut entries = entries(&binding, &values, &mut budget)?;
+    let mut entries = entries(&binding, &values, &mut remaining_bytes)?;
     if is_encrypted {
         let roots = Keyring::of(Some(secret))
             .ok_or(BindingError::Incomplete)?
@@ -261,21 +265,30 @@ pub(crate) fn binding_entries(
 fn entries(
     binding: &Binding,
     values: &[(&str, Option<String>)],
-    budget: &mut usize,
+    remaining_bytes: &mut usize,
 ) -> Result<BTreeMap<String, ByteString>, BindingError> {
     let mut entries = BTreeMap::from([
-        ("type".to_owned(), spend(&binding.kind, budget)?.to_owned()),
+        (
+            "type".to_owned(),
+            count_against(&binding.kind, remaining_bytes)?.to_owned(),
+        ),
         ("provider".to_owned(), "backlot".to_owned()),
-        ("uri".to_owned(), fill(&binding.uri, values, budget)?),
+        (
+            "uri".to_owned(),
+            fill(&binding.uri, values, remaining_bytes)?,
+        ),
     ]);
     for (key, template) in &binding.extra {
-        entries.insert(key.clone(), fill(template, values, budget)?);
+        entries.insert(key.clone(), fill(template, values, remaining_bytes)?);
     }
     for (key, value) in values {
         if let Some(value) = value
             && !matches!(*key, "hostnames" | "ports" | "members")
         {
-            entries.insert((*key).to_owned(), spend(value, budget)?.to_owned());
+            entries.insert(
+                (*key).to_owned(),
+                count_against(value, remaining_bytes)?.to_owned(),
+            );
         }
     }
     let entries = entries.into_iter();
@@ -285,29 +298,29 @@ fn entries(
 }
 
 /// Replaces each `{key}` in `template` with the first value for that key. Values are inserted
-/// literally, and the result is subtracted from `budget`.
+/// literally, and the result is subtracted from `remaining_bytes`.
 fn fill(
     template: &str,
     values: &[(&str, Option<String>)],
-    budget: &mut usize,
+    remaining_bytes: &mut usize,
 ) -> Result<String, BindingError> {
     let mut parts = template.split('{');
-    let mut text = spend(parts.next().unwrap_or_default(), budget)?.to_owned();
+    let mut text = count_against(parts.next().unwrap_or_default(), remaining_bytes)?.to_owned();
     for part in parts {
         let replaced = part.split_once('}').and_then(|(word, rest)| {
             let (_, value) = values.iter().find(|(key, _)| *key == word)?;
             Some([value.as_deref().unwrap_or_default(), rest])
         });
         for piece in replaced.unwrap_or(["{", part]) {
-            text.push_str(spend(piece, budget)?);
+            text.push_str(count_against(piece, remaining_bytes)?);
         }
     }
     Ok(text)
 }
 
-/// Subtracts the length of `text` from `budget`, in bytes, and returns `text`.
-fn spend<'a>(text: &'a str, budget: &mut usize) -> Result<&'a str, BindingError> {
-    *budget = budget
+/// Subtracts the length of `text` from `remaining_bytes`, and returns `text`.
+fn count_against<'a>(text: &'a str, remaining_bytes: &mut usize) -> Result<&'a str, BindingError> {
+    *remaining_bytes = remaining_bytes
         .checked_sub(text.len())
         .ok_or(BindingError::TooLarge)?;
     Ok(text)
