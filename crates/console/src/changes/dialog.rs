@@ -138,19 +138,12 @@ impl Dialog<'_> {
     }
 
     /// Covers what can change without a new revision: the class's defaults in the manifest of a new
-    /// Database, and the image that an edit selects from the class. It omits the steps, because
-    /// their order changes with the leader.
+    /// Database, and the image that an edit selects from the class. It omits the predicted
+    /// changes and steps, because they vary while the operator applies earlier edits.
     fn fingerprint(&self, review: &Review) -> Fingerprint {
         let manifest = (self.revision.is_empty()).then(|| review.proposal.write.yaml());
-        let report = review.report.as_ref();
-        let effects = report.map(|it| {
-            (
-                &it.image,
-                &it.preview.changes,
-                &it.preview.point_of_no_return,
-            )
-        });
-        Fingerprint::of(&json!([manifest, effects]).to_string())
+        let image = review.report.as_ref().map(|it| &it.image);
+        Fingerprint::of(&json!([manifest, image]).to_string())
     }
 
     async fn review(&self, values: &FormValues, propose: Propose<'_>) -> Result<Review, Failure> {

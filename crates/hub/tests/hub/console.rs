@@ -540,6 +540,31 @@ async fn a_plan_is_not_applied_if_the_class_has_another_image_of_the_same_versio
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_plan_is_applied_although_the_operator_has_accepted_an_earlier_edit_since() {
+    let world = World::new().await;
+    let accept = |spec| {
+        let revision =
+            json!({"number": 1, "image": "registry.example/fake@sha256:00", "version": "1"});
+        let group = json!({"component": "data", "revision": 1, "revisions": [revision]});
+        let status = json!({"acceptedSpec": spec, "groups": [group]});
+        let change = |it: &mut Database| it.status = from(status);
+        world.server.edit_status("shop", "orders", change).unwrap();
+    };
+    let send =
+        async |form: &str| call(app(&world), as_user("dba", post(EDIT, "same-origin")), form).await;
+    let mut earlier = json!(world.orders().spec);
+    earlier["members"] = json!(1);
+    accept(earlier);
+    let form = revision(&world) + "&/spec/members=5";
+    let plan = send(&form).await.into_body();
+    let (_, reviewed) = plan.split_once(r#"name="reviewed" value=""#).expect(&plan);
+    let (reviewed, _) = reviewed.split_once('"').unwrap();
+    accept(json!(world.orders().spec));
+    let response = send(&format!("{form}&apply=1&reviewed={reviewed}")).await;
+    assert_eq!(response.status(), 303, "{response:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_finalizer_alone_does_not_announce_the_deletion_of_the_data() {
     let world = World::new().await;
     let edit = |it: &mut Database| {
