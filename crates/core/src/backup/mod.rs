@@ -69,7 +69,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use crate::database::status::routing;
 use crate::lifecycle::stopping;
 use crate::model::reason::truncate;
 use crate::model::snapshot::Snapshot;
@@ -364,12 +363,13 @@ impl<'a> Subject<'a> {
             let available = find(&status.conditions, "Available");
             let ready = find(&status.conditions, "Ready");
             is_true(&status.conditions, "Ready")
-                || ready.is_some_and(|it| has_reason(it, &routing::REASONS))
                 || ready.is_some_and(|it| {
                     has_reason(
                         it,
                         &[
                             Reason::ExposurePending,
+                            Reason::ForeignEndpoints,
+                            Reason::LeaderNotRouted,
                             Reason::NotFullyApplied,
                             Reason::UnreplicatedData,
                             Reason::WritesBlocked,

@@ -2,7 +2,7 @@
 //! module.
 
 mod members;
-pub(crate) mod routing;
+mod routing;
 mod verdict;
 mod version;
 mod warnings;

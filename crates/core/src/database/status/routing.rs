@@ -1,7 +1,7 @@
 //! Reports Services that do not deliver the clients' traffic to healthy members.
 //!
-//! Invariant: `Ready` has one of the [`REASONS`] only if the Database is ready in every other way.
-//! Backups and restores reach members directly, so they rely on this to continue.
+//! Invariant: `Ready` has the reason `ForeignEndpoints` or `LeaderNotRouted` only if the Database
+//! is ready in every other way. Backups and restores reach members directly, and rely on this.
 
 use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
@@ -12,9 +12,6 @@ use crate::model::snapshot::Snapshot;
 use crate::network::routes;
 use crate::planning::desired::Desired;
 use crate::planning::plan::Plan;
-
-/// The reasons of `Ready=False` that affect only the routing of clients.
-pub(crate) const REASONS: [Reason; 2] = [Reason::ForeignEndpoints, Reason::LeaderNotRouted];
 
 /// Revises the conditions and the summary for a foreign EndpointSlice or a missing route.
 pub(super) fn record(
