@@ -191,6 +191,10 @@ fn plan_paused_or_stopped(
 ) -> Plan {
     let activity = if desired.paused {
         plan.writes.extend(exposure::withdraw_forbidden(snapshot));
+        // The Services are not updated, but their problems are still reported.
+        let mut unapplied = Plan::default();
+        exposure::services(snapshot, desired, &records, &mut unapplied);
+        plan.foreign_endpoints = unapplied.foreign_endpoints;
         paused(
             Reason::Paused,
             "spec.paused is set: the operator only updates status and client routing",

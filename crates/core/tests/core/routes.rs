@@ -403,3 +403,31 @@ fn database_is_not_ready_while_its_service_does_not_route_to_the_leader() {
     world.route();
     assert!(conditions(&world).iter().all(|it| it.0 == "True"));
 }
+
+#[test]
+fn a_lasting_lack_of_a_route_degrades_the_database() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.objects.slices.clear();
+    for (seconds, expected) in [(0, "False LeaderNotRouted"), (60, "True LeaderNotRouted")] {
+        let mut snapshot = world.snapshot();
+        snapshot.now += jiff::SignedDuration::from_secs(seconds);
+        let next = status(&snapshot, &validate::validate(&snapshot), &world.plan());
+        world.database.status = Some(next);
+        let degraded = world.condition("Degraded");
+        assert!(degraded.starts_with(expected), "{degraded}");
+    }
+}
+
+#[test]
+fn a_paused_database_still_reports_a_foreign_endpoint_slice() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.edit(json!({"paused": true}));
+    let mut copy = world.objects.slices[0].clone();
+    copy.metadata.name = Some("copy".into());
+    world.objects.slices.push(copy);
+    let snapshot = world.snapshot();
+    let next = status(&snapshot, &validate::validate(&snapshot), &world.plan());
+    world.database.status = Some(next);
+    let ready = world.condition("Ready");
+    assert!(ready.starts_with("False ForeignEndpoints"), "{ready}");
+}

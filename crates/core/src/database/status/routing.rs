@@ -6,7 +6,7 @@
 use backlot_api::Reason;
 use backlot_api::database::DatabaseStatus;
 
-use super::verdict::{Verdict, verdict};
+use super::verdict::{Verdict, outage, verdict};
 use crate::model::names;
 use crate::model::snapshot::Snapshot;
 use crate::network::routes;
@@ -46,5 +46,8 @@ pub(super) fn record(
         let message = format!("Service {service} does not route to leader {leader}");
         withdraw_ready(Reason::LeaderNotRouted, &message);
         *available = verdict("Available", false, Reason::LeaderNotRouted, message);
+        if let Some(outage) = outage(snapshot, plan, available).filter(|_| !degraded.is_true) {
+            *degraded = outage;
+        }
     }
 }

@@ -65,7 +65,8 @@ pub(super) fn engine(
 }
 
 /// Reasons of `Available=False` that indicate an unplanned outage.
-const OUTAGES: [Reason; 4] = [
+const OUTAGES: [Reason; 5] = [
+    Reason::LeaderNotRouted,
     Reason::NoServingMember,
     Reason::NoQuorum,
     Reason::NoWritableLeader,
