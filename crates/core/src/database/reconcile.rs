@@ -141,12 +141,7 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     let unreadable = unreadable.or_else(|| credentials::outdated(snapshot));
     let has_keys = unreadable.is_none() && tls::advance(snapshot, desired, &next, &mut encryption);
     plan.activities.extend(unreadable);
-    // Members that have joined can start from the view stored on their volumes.
-    let is_bootstrapped = next.iter().any(|group| group.bootstrapped);
-    // Without its NetworkPolicy, a new Database would open its peer ports to every pod.
-    let may_bootstrap = has_keys && named(&snapshot.objects.policies, &desired.name).is_some();
-    if snapshot.objects.secret.is_some() && (may_bootstrap || is_bootstrapped) {
-        // Pods mount the Secret, so they are created only after it exists.
+    if may_run_members(snapshot, desired, &next, has_keys) {
         for (group, next) in groups.iter().zip(&next) {
             objects::members(group, next, &mut plan);
         }
@@ -179,6 +174,25 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
     plan.groups = next;
     ensure_finalizer(snapshot, desired, &mut plan);
     plan
+}
+
+/// Whether the objects exist that member pods need. `has_keys` is whether a view can be sent.
+fn may_run_members(
+    snapshot: &Snapshot,
+    desired: &Desired,
+    groups: &[GroupStatus],
+    has_keys: bool,
+) -> bool {
+    // Members that have joined can start from the view stored on their volumes.
+    let is_bootstrapped = groups.iter().any(|group| group.bootstrapped);
+    // Without the NetworkPolicy, the peer ports are open to every pod. That keeps a Database from
+    // starting, but must not turn the loss of a pod into an outage.
+    let has_policy = named(&snapshot.objects.policies, &desired.name).is_some();
+    let has_started = is_bootstrapped && !adoption::is_starting(snapshot, desired, groups);
+    // Pods mount the Secret.
+    snapshot.objects.secret.is_some()
+        && (has_keys || is_bootstrapped)
+        && (has_policy || has_started)
 }
 
 /// Plans a reconcile of a paused or stopped Database. The member list in the status and the

@@ -230,6 +230,13 @@ pub(crate) fn has_older_volume(snapshot: &Snapshot, manifest: &Manifest, member:
         .any(|claim| created_at(&claim.metadata) < database)
 }
 
+/// Whether the Database has the volumes of an earlier Database, and no pod that uses them.
+pub(crate) fn is_starting(snapshot: &Snapshot, desired: &Desired, groups: &[GroupStatus]) -> bool {
+    let members = || groups.iter().flat_map(|group| &group.members);
+    members().all(|member| snapshot.objects.pod(&member.name).is_none())
+        && members().any(|member| has_older_volume(snapshot, &desired.manifest, &member.name))
+}
+
 /// Returns a replication group's stored status. On the first reconcile, reconstructs it from the
 /// cluster Secret and the existing volumes.
 pub(crate) fn stored_group(

@@ -86,14 +86,30 @@ fn with_a_monitor_metrics_are_read_through_the_agent_only() {
     }
 }
 
-#[test]
-fn a_new_database_gets_no_pods_without_its_network_policy() {
-    let mut world = World::new(Shape::Quorum, json!({"members": 3}));
+/// Reconciles while the NetworkPolicy cannot be created, and returns the number of pods.
+fn pods_without_policy(world: &mut World) -> usize {
     for _ in 0..10 {
-        world.step();
         world.objects.policies.clear();
+        world.step();
     }
-    assert_eq!(world.objects.pods.len(), 0);
-    world.settle();
-    assert_eq!(world.objects.pods.len(), 3);
+    world.objects.pods.len()
+}
+
+#[test]
+fn a_database_does_not_start_without_its_network_policy() {
+    let new = World::new(Shape::Quorum, json!({"members": 3}));
+    let mut adopting = World::ready(Shape::Quorum, json!({"members": 3}));
+    adopting.recreate(json!({"members": 3}));
+    for mut world in [new, adopting] {
+        assert_eq!(pods_without_policy(&mut world), 0);
+        world.settle();
+        assert_eq!(world.objects.pods.len(), 3);
+    }
+}
+
+#[test]
+fn lost_pods_are_replaced_without_the_network_policy() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world.objects.pods.clear();
+    assert_eq!(pods_without_policy(&mut world), 3);
 }
