@@ -121,6 +121,16 @@ fn every_kind_of_pod_receives_the_defaults() {
 }
 
 #[test]
+fn pods_stay_out_of_an_ambient_mesh_unless_the_administrator_opts_in() {
+    let key = "istio.io/dataplane-mode";
+    let opt_in = json!({"podDefaults": {"labels": {key: "ambient"}}});
+    for (platform, mode) in [(json!({}), "none"), (opt_in, "ambient")] {
+        let member = pod(&installed(platform, json!({})), "orders-0");
+        assert_eq!(member["metadata"]["labels"][key], mode);
+    }
+}
+
+#[test]
 fn a_default_request_removes_only_the_built_in_limit_of_that_resource() {
     let world = installed(
         json!({"podDefaults": {"resources": {"requests": {"cpu": 3}}}}),

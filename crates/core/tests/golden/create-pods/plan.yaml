@@ -35,6 +35,7 @@ objects:
         backlot.dev/ordinal: '0'
         backlot.dev/revision: '1'
         backlot.dev/shard: '0'
+        istio.io/dataplane-mode: none
       name: orders-0
       namespace: default
       ownerReferences:
@@ -251,6 +252,7 @@ objects:
         backlot.dev/ordinal: '1'
         backlot.dev/revision: '1'
         backlot.dev/shard: '0'
+        istio.io/dataplane-mode: none
       name: orders-1
       namespace: default
       ownerReferences:
@@ -467,6 +469,7 @@ objects:
         backlot.dev/ordinal: '2'
         backlot.dev/revision: '1'
         backlot.dev/shard: '0'
+        istio.io/dataplane-mode: none
       name: orders-2
       namespace: default
       ownerReferences:
