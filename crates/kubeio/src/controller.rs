@@ -16,6 +16,9 @@ use crate::queue::Queue;
 
 /// Timeout of one reconcile. The object is then retried later.
 pub const RECONCILE_TIMEOUT: Duration = Duration::from_mins(2);
+/// Time after which a reconcile counts as hung. Its timeout cannot cancel code that never awaits,
+/// such as an endless loop or a deadlock, so only a restart of the process frees its worker.
+pub const HUNG_AFTER: Duration = RECONCILE_TIMEOUT.saturating_add(Duration::from_mins(1));
 const CONFLICT_DELAY: Duration = Duration::from_secs(1);
 
 /// Reconciles objects of one kind towards their desired state.

@@ -96,7 +96,8 @@ struct State {
     positions: HashMap<Key, Position>,
     waiting: BTreeSet<(Instant, Key)>,
     ready: BTreeMap<Priority, BTreeSet<(Instant, Key)>>,
-    working: HashMap<Key, Priority>,
+    /// Keys that are being processed, with their priority and the time at which they were taken.
+    working: HashMap<Key, (Priority, Instant)>,
     /// Keys that were enqueued while being processed, with their next due time.
     requeue: HashMap<Key, Instant>,
     failures: HashMap<Key, u32>,
@@ -144,7 +145,7 @@ impl State {
     /// Takes the first ready key whose priority is below its concurrency limit.
     fn pop_ready(&mut self) -> Option<Key> {
         let running =
-            |priority: Priority| self.working.values().filter(|it| **it == priority).count();
+            |priority: Priority| self.working.values().filter(|it| it.0 == priority).count();
         let ready = self.ready.iter();
         let free = ready.filter(|(priority, _)| running(**priority) < priority.max_concurrent());
         let firsts = free.filter_map(|(priority, ready)| Some((ready.first()?, *priority)));
@@ -154,7 +155,7 @@ impl State {
         let (at, key) = (*at, key.clone());
         self.ready.get_mut(&priority)?.remove(&(at, key.clone()));
         self.positions.remove(&key);
-        self.working.insert(key.clone(), priority);
+        self.working.insert(key.clone(), (priority, Instant::now()));
         Some(key)
     }
 
@@ -171,7 +172,7 @@ impl State {
         let working = self
             .working
             .values()
-            .filter(|priority| **priority > Priority::Serving);
+            .filter(|(priority, _)| *priority > Priority::Serving);
         let backlog = u32::try_from(ready + working.count()).unwrap_or(u32::MAX);
         COALESCE_PER_KEY
             .saturating_mul(backlog)
@@ -302,6 +303,14 @@ impl Queue {
         }
         drop(state);
         self.wakeup.notify_one();
+    }
+
+    /// Returns a key whose processing has taken longer than `limit` so far, if there is one.
+    pub fn running_longer_than(&self, limit: Duration) -> Option<Key> {
+        let state = self.lock();
+        let mut working = state.working.iter();
+        let overdue = working.find(|(_, (_, since))| since.elapsed() > limit);
+        overdue.map(|(key, _)| key.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

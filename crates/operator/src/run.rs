@@ -114,6 +114,7 @@ pub async fn run_with(
     let observed = server::ServerState {
         metrics: Arc::clone(&metrics),
         caches: caches.clone(),
+        queues: queues.clone(),
         is_ready: Arc::clone(&is_ready),
         leadership: Arc::clone(&leadership),
     };

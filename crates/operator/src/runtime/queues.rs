@@ -6,6 +6,7 @@ use backlot_api::Database;
 use backlot_api::link::LocalDatabaseLink;
 use backlot_core::health::Conditions as _;
 use backlot_kubeio::cache::{Cache, Key};
+use backlot_kubeio::controller::HUNG_AFTER;
 use backlot_kubeio::queue::{Priority, Queue};
 use backlot_standard::request::MemberState;
 use jiff::{SignedDuration, Timestamp};
@@ -54,6 +55,38 @@ impl Queues {
             quotas: Arc::new(Queue::new(|_| Priority::Urgent)),
             stores: Arc::new(Queue::new(|_| Priority::Urgent)),
         }
+    }
+
+    /// Returns the object of a reconcile that its timeout has failed to cancel, if there is one.
+    pub(crate) fn hung_reconcile(&self) -> Option<Key> {
+        // Without `..`, so that a new queue cannot be forgotten.
+        let Self {
+            databases,
+            classes,
+            routes,
+            operations,
+            accounts,
+            database_objects,
+            links,
+            backups,
+            stores,
+            quotas,
+            local_links: _,
+        } = self;
+        [
+            databases,
+            classes,
+            routes,
+            operations,
+            accounts,
+            database_objects,
+            links,
+            backups,
+            stores,
+            quotas,
+        ]
+        .into_iter()
+        .find_map(|queue| queue.running_longer_than(HUNG_AFTER))
     }
 
     pub(crate) fn touch(&self, key: &Key) {

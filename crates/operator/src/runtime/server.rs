@@ -18,6 +18,7 @@ use tokio::net::TcpListener;
 
 use crate::runtime::caches::Caches;
 use crate::runtime::metrics::{DatabaseLabels, Metrics, PerDatabaseLabels, ProtectionLabels};
+use crate::runtime::queues::Queues;
 
 /// State shared by the HTTP handlers.
 #[derive(Clone)]
@@ -26,6 +27,8 @@ pub struct ServerState {
     pub metrics: Arc<Metrics>,
     /// The operator's Kubernetes watch caches.
     pub caches: Caches,
+    /// The work queues of the controllers.
+    pub queues: Queues,
     /// Whether the replica has loaded its caches and has begun to watch all members.
     pub is_ready: Arc<AtomicBool>,
     /// This replica's leader election state.
@@ -35,11 +38,27 @@ pub struct ServerState {
 /// Builds the HTTP router.
 pub fn app(state: ServerState) -> Router {
     Router::new()
-        .route("/healthz", get(|| async { "ok" }))
+        .route(
+            "/healthz",
+            get(|State(state): State<ServerState>| async move { liveness(&state.queues) }),
+        )
         .route("/readyz", get(ready))
         .route("/leader/{challenge}", get(leader))
         .route("/metrics", get(metrics))
         .with_state(state)
+}
+
+/// Fails while a reconcile is hung. The kubelet then restarts this replica, which hands the Lease to
+/// a standby. A controller with one worker would otherwise stop for all Databases.
+fn liveness(queues: &Queues) -> (StatusCode, &'static str) {
+    let Some(key) = queues.hung_reconcile() else {
+        return (StatusCode::OK, "ok");
+    };
+    tracing::error!(%key, "a reconcile is hung, so the liveness probe fails; please report this bug");
+    (
+        StatusCode::INTERNAL_SERVER_ERROR,
+        "a reconcile is hung; the operator's log names its object",
+    )
 }
 
 async fn ready(State(state): State<ServerState>) -> (StatusCode, &'static str) {
@@ -199,9 +218,25 @@ fn labels(database: &Database) -> DatabaseLabels {
 
 #[cfg(test)]
 mod tests {
+    use backlot_kubeio::cache::Key;
+    use backlot_kubeio::controller::{HUNG_AFTER, RECONCILE_TIMEOUT};
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn liveness_fails_while_a_reconcile_outlasts_its_timeout() {
+        let queues = Queues::new(&Caches::default());
+        queues.backups.enqueue(&Key::global("orders"));
+        tokio::time::sleep(2 * HUNG_AFTER).await;
+        let key = queues.backups.next().await;
+        tokio::time::sleep(RECONCILE_TIMEOUT).await;
+        assert_eq!(liveness(&queues).0, StatusCode::OK);
+        tokio::time::sleep(HUNG_AFTER).await;
+        assert_eq!(liveness(&queues).0, StatusCode::INTERNAL_SERVER_ERROR);
+        queues.backups.done(&key, Ok(None));
+        assert_eq!(liveness(&queues).0, StatusCode::OK);
+    }
 
     #[test]
     fn per_database_metrics_are_exported_until_the_database_is_deleted() {
