@@ -25,11 +25,13 @@ Arguments: Values, name, serviceAccount, metrics (serves them on port 8080), sin
 {{- define "backlot.pod" -}}
 {{- $defaults := .Values.podDefaults }}
 {{- $own := dict "labels" (dict "app.kubernetes.io/name" .name) }}
+{{- /* Istio's ambient mode delivers traffic to a port that the NetworkPolicies do not open. */}}
+{{- $outsideMesh := dict "labels" (dict "istio.io/dataplane-mode" "none") }}
 {{- if .metrics }}
 {{- $own = set $own "annotations" (dict "prometheus.io/scrape" "true" "prometheus.io/port" "8080") }}
 {{- end -}}
 metadata:
-  {{- include "backlot.metadata" (list .Values.inheritedMetadata $defaults $own) | nindent 2 }}
+  {{- include "backlot.metadata" (list $outsideMesh .Values.inheritedMetadata $defaults $own) | nindent 2 }}
 spec:
   serviceAccountName: {{ .serviceAccount }}
   enableServiceLinks: false

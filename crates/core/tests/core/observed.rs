@@ -334,6 +334,9 @@ impl ObservedState {
                     json!({})
                 };
                 more["ownerReferences"] = json!([{"kind": "Database", "name": NAME}]);
+                more["labels"] = json!({"istio.io/dataplane-mode": "none"});
+                let inherited = json!({"labels": more["labels"]}).to_string();
+                more["annotations"] = json!({labels::INHERITED: inherited});
                 let phase = if member.pod == "failed" {
                     "Failed"
                 } else {

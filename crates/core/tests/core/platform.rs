@@ -125,8 +125,11 @@ fn pods_stay_out_of_an_ambient_mesh_unless_the_administrator_opts_in() {
     let key = "istio.io/dataplane-mode";
     let opt_in = json!({"podDefaults": {"labels": {key: "ambient"}}});
     for (platform, mode) in [(json!({}), "none"), (opt_in, "ambient")] {
-        let member = pod(&installed(platform, json!({})), "orders-0");
-        assert_eq!(member["metadata"]["labels"][key], mode);
+        let mut world = installed(platform, json!({}));
+        assert_eq!(pod(&world, "orders-0")["metadata"]["labels"][key], mode);
+        world.platform = read(json!({}));
+        world.settle();
+        assert_eq!(pod(&world, "orders-0")["metadata"]["labels"][key], "none");
     }
 }
 

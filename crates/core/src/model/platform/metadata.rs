@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Platform;
+use super::pod::AMBIENT_MESH_OPT_OUT;
 
 /// Label and annotation keys outside `backlot.dev/` that selectors, routing and data retention
 /// depend on.
@@ -72,6 +73,10 @@ impl Platform {
     /// Returns the labels and annotations that a pod inherits, excluding the keys in `overrides`.
     pub(crate) fn pod_metadata(&self, own: &InheritedMetadata, overrides: &Metadata) -> Metadata {
         let mut metadata = self.metadata("Pod", own);
+        // Istio also reads this label on running pods, so it must return when an override ends.
+        let (key, value) = AMBIENT_MESH_OPT_OUT;
+        let mode = metadata.labels.entry(key.to_owned());
+        mode.or_insert_with(|| value.to_owned());
         metadata
             .labels
             .retain(|key, _| !overrides.labels.contains_key(key));

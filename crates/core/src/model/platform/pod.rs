@@ -26,7 +26,7 @@ const MESH_OPT_OUTS: [(&str, &str); 2] = [
 
 /// Label that keeps a pod out of Istio's ambient mode unless the administrator overrides it. That
 /// mode delivers all traffic to port 15008, which a Database's `NetworkPolicy` does not open.
-const AMBIENT_MESH_OPT_OUT: (&str, &str) = ("istio.io/dataplane-mode", "none");
+pub(super) const AMBIENT_MESH_OPT_OUT: (&str, &str) = ("istio.io/dataplane-mode", "none");
 
 /// Returns metadata that keeps a pod out of service meshes, whatever the pod defaults request. Istio
 /// gives its labels precedence over the annotation.
@@ -147,8 +147,6 @@ impl Platform {
         for (key, value) in own.labels.iter().chain(&inherited.labels) {
             set_if_absent(&mut metadata["labels"], key, value);
         }
-        let (key, value) = AMBIENT_MESH_OPT_OUT;
-        set_if_absent(&mut metadata["labels"], key, value);
         let annotations = &mut metadata["annotations"];
         for (key, value) in own.annotations.iter().chain(&inherited.annotations) {
             set_if_absent(annotations, key, value);

@@ -21,6 +21,7 @@ objects:
     metadata:
       annotations:
         backlot.dev/agent: registry.example/agent:1
+        backlot.dev/inherited: '{"labels":{"istio.io/dataplane-mode":"none"}}'
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: 'false'
       labels:
@@ -238,6 +239,7 @@ objects:
     metadata:
       annotations:
         backlot.dev/agent: registry.example/agent:1
+        backlot.dev/inherited: '{"labels":{"istio.io/dataplane-mode":"none"}}'
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: 'false'
       labels:
@@ -455,6 +457,7 @@ objects:
     metadata:
       annotations:
         backlot.dev/agent: registry.example/agent:1
+        backlot.dev/inherited: '{"labels":{"istio.io/dataplane-mode":"none"}}'
         linkerd.io/inject: disabled
         sidecar.istio.io/inject: 'false'
       labels:
