@@ -17,8 +17,8 @@ VALUES = "deploy/chart/values.yaml"
 ALERTS = "deploy/chart/alerts.yaml"
 METRICS = "docs/reference/metrics.yaml"
 NAMES = "docs/engines/names.yaml"
-# The troubleshooting pages about Databases and links. For a reason on several, the first one counts.
-REMEDY_PAGES = [
+# The troubleshooting pages about Databases. For a reason on several, the first one counts.
+DATABASE_PAGES = [
     "database-unavailable.md",
     "member-not-ready.md",
     "volumes.md",
@@ -28,8 +28,8 @@ REMEDY_PAGES = [
     "tls-and-secrets.md",
     "rejected-writes.md",
     "external-access.md",
-    "replication.md",
 ]
+LINK_PAGES = ["replication.md"]
 
 UNITS = {
     "bytes": {"Gi": 2**30, "Mi": 2**20, "Ki": 2**10},
@@ -284,20 +284,24 @@ def remedy_html(text, page):
     return html.removeprefix("<p>").removesuffix("</p>")
 
 
-def remedies():
-    """Returns the action for each reason in the troubleshooting tables, as JSON for the console."""
+def remedies_of(pages):
+    """Returns the action for each reason in the tables of these pages, as the lines of a JSON map."""
     found = {}
-    for name in REMEDY_PAGES:
+    for name in pages:
         for line in read(f"docs/troubleshooting/{name}").splitlines():
             row = re.fullmatch(r"\| ((?:`[A-Z]\w+`(?:, )?)+) \|.*\| (.+) \|", line)
             if row:
                 action = remedy_html(row[2], name)
                 for reason in re.findall(r"\w+", row[1]):
                     found.setdefault(reason, {"action": action, "page": name})
-    # Only links have a remedy for this reason. A Database's message has a reason for each member.
-    del found["MembersNotReady"]
-    lines = [f"  {json.dumps(key)}: {json.dumps(found[key])}" for key in sorted(found)]
-    return "{\n" + ",\n".join(lines) + "\n}\n"
+    return ",\n".join(f"    {json.dumps(key)}: {json.dumps(found[key])}" for key in sorted(found))
+
+
+def remedies():
+    """Returns the remedies of Databases and of links, as JSON for the console."""
+    subjects = {"Database": DATABASE_PAGES, "Link": LINK_PAGES}
+    maps = [f'  "{subject}": {{\n{remedies_of(pages)}\n  }}' for subject, pages in subjects.items()]
+    return "{\n" + ",\n".join(maps) + "\n}\n"
 
 
 def main():

@@ -96,7 +96,7 @@ impl Problem {
 
     pub fn remedy(&self) -> Markup {
         // For these kinds, the guide describes other tools than the console.
-        let listed = remedy(&self.reason)
+        let listed = remedy(Subject::Database, &self.reason)
             .filter(|_| ![ProblemKind::Unreachable, ProblemKind::Outdated].contains(&self.kind));
         listed.unwrap_or_else(|| html! { (self.kind.default_remedy()) })
     }
@@ -158,7 +158,7 @@ pub fn of(database: &FleetDatabase) -> Vec<Problem> {
 fn specific_reason(condition: &Condition) -> String {
     let mut words = condition.message.split(|it: char| !it.is_alphanumeric());
     let is_summary = condition.reason == Reason::MembersNotReady;
-    let of_member = words.find(|it| is_summary && REMEDIES.contains_key(*it));
+    let of_member = words.find(|it| is_summary && remedy(Subject::Database, it).is_some());
     of_member.unwrap_or(&condition.reason).to_owned()
 }
 
@@ -170,15 +170,39 @@ struct Remedy {
     page: String,
 }
 
-static REMEDIES: LazyLock<BTreeMap<String, Remedy>> =
+/// The kind of object that reports a reason. Both kinds use some reasons, with different remedies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+pub enum Subject {
+    Database,
+    Link,
+}
+
+static REMEDIES: LazyLock<BTreeMap<Subject, BTreeMap<String, Remedy>>> =
     LazyLock::new(|| serde_json::from_str(include_str!("remedies.json")).unwrap_or_default());
 
 /// Returns the advice of the troubleshooting guide for a reason, with a link to the guide.
-pub fn remedy(reason: &str) -> Option<Markup> {
-    let Remedy { action, page } = REMEDIES.get(reason)?;
+pub fn remedy(subject: Subject, reason: &str) -> Option<Markup> {
+    let Remedy { action, page } = REMEDIES.get(&subject)?.get(reason)?;
     let docs = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs");
     Some(html! {
         (PreEscaped(action.replace("DOCS", docs)))
         " " a href={ (docs) "/troubleshooting/" (page) } { "Troubleshooting guide" }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_that_databases_and_links_share_has_a_remedy_for_each() {
+        let is_about_links = |subject, reason| {
+            let html = remedy(subject, reason).unwrap().into_string();
+            html.contains("/troubleshooting/replication.md\">Troubleshooting guide")
+        };
+        for reason in ["UnreplicatedData", "Unsupported", "LogArchiveLagging"] {
+            assert!(is_about_links(Subject::Link, reason), "{reason}");
+            assert!(!is_about_links(Subject::Database, reason), "{reason}");
+        }
+    }
 }

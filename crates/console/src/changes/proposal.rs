@@ -16,7 +16,7 @@ const FIELD_MANAGER: &str = "backlot-console";
 /// Number of attempts of a write that conflicts with status updates.
 const MAX_ATTEMPTS: usize = 3;
 
-/// A write with its consequences.
+/// A Kubernetes API write, and the effects that the user reviews before confirming it.
 pub struct Proposal {
     pub write: Write,
     /// What will happen, in addition to the operator's plan for a Database.

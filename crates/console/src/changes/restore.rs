@@ -83,9 +83,9 @@ fn point_form(context: &Context, values: &FormValues) -> Result<Form, Failure> {
     let backups = FieldKind::Choice(completed.map(kube::ResourceExt::name_any).collect());
     let settings = backup_settings(&context.loaded.database);
     let time_hint = if settings.is_some_and(|it| it.policy.log_archive) {
-        "Replays the archived log up to this moment"
+        "Replays the archived log up to this time"
     } else {
-        "There is no log archive, so this selects the last backup before this moment"
+        "There is no log archive, so this selects the last backup before this time"
     };
     let fields = vec![
         Field::new("time", "Time in UTC", FieldKind::Time, time_hint),

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use crate::caller::Caller;
 use crate::failure::Failure;
 use crate::html::layout::{Page, badge, live};
-use crate::problems::remedy;
+use crate::problems::{Subject, remedy};
 
 pub(crate) async fn show(caller: Caller) -> Result<Page, Failure> {
     let mut all = list(&caller).await?;
@@ -76,7 +76,7 @@ fn card(caller: &Caller, link: &DatabaseLink) -> Markup {
             h2 { (badge(severity(link).unwrap_or("Ready"))) " Link " (link.name_any()) }
             (diagram(&ends, is_two_way, &or_dash(status.lag.as_ref())))
             p { (cause.map_or("The hub has not processed this link yet.", |it| &it.message)) }
-            @if let Some(remedy) = severity(link).and(cause).and_then(|it| remedy(&it.reason)) { p { (remedy) } }
+            @if let Some(remedy) = severity(link).and(cause).and_then(|it| remedy(Subject::Link, &it.reason)) { p { (remedy) } }
         }
     }
 }

@@ -114,7 +114,7 @@ fn effect(command: &RolloutCommand) -> String {
             "Restores the previous values of every updated database that is not skipped. The \
              rollback starts immediately and respects the concurrency limits. It cannot be undone."
         }
-        RolloutCommand::Skip { place } => return format!("The rollout leaves out {place}."),
+        RolloutCommand::Skip { place } => return format!("The rollout skips {place}."),
     }
     .to_owned()
 }

@@ -55,7 +55,7 @@ fn policy(loaded: &LoadedDatabase) -> Markup {
     }
 }
 
-/// Returns the period in which every moment can be restored from the archived log.
+/// Returns the period that point-in-time recovery covers.
 fn recovery_window(loaded: &LoadedDatabase, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
     backup_settings(&loaded.database).filter(|it| it.policy.log_archive)?;
     let status = loaded.status.backup.as_ref()?;
@@ -89,9 +89,9 @@ fn timeline(
         h2 { "Recovery points" }
         p {
             @match window {
-                Some((from, _)) if is_current => (format!("Every moment from {from:.0} until about two minutes ago can be restored.")),
-                Some((from, to)) => (format!("Every moment from {from:.0} to {to:.0} can be restored.")),
-                None => "Only the moments at which backups were taken can be restored.",
+                Some((from, _)) if is_current => (format!("You can restore to any point in time from {from:.0} until about two minutes ago.")),
+                Some((from, to)) => (format!("You can restore to any point in time from {from:.0} to {to:.0}.")),
+                None => "Point-in-time recovery is not available. You can restore individual backups.",
             }
         }
         // The table and the restore form offer the same choices to keyboards and screen readers.
