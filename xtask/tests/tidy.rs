@@ -222,6 +222,37 @@ fn pure_crates_use_no_io_or_clock() {
     );
 }
 
+/// A user who pastes a command without `-n` acts on a Database of the same name in another namespace.
+#[test]
+fn suggested_commands_have_a_namespace() {
+    let cluster_scoped = "backlot fleet|backlot ui|backupstore|databaseclass|databaseimage|\
+                          fleetsite|get pv |config view|create token";
+    let mut findings = vec![];
+    for (name, text) in texts() {
+        let crates = ["cli", "client", "console", "core"].map(|it| format!("crates/{it}/src/"));
+        let is_source = extension(&name) == "rs" && !name.ends_with("tests.rs");
+        if !is_source || !crates.iter().any(|it| name.starts_with(it)) {
+            continue;
+        }
+        // Joins the lines of a string literal.
+        let code = lines_of_code(&text).map(|(_, line)| line.trim().to_owned() + "\n");
+        let code = code.collect::<String>().replace("\\\n", "");
+        let commands = code.lines().flat_map(|it| it.split("kubectl ").skip(1));
+        for command in commands {
+            let subcommands = [
+                "annotate", "backlot", "delete", "describe", "get", "label", "patch",
+            ];
+            if subcommands.iter().any(|it| command.starts_with(it))
+                && !command.contains(" -n ")
+                && !cluster_scoped.split('|').any(|it| command.contains(it))
+            {
+                findings.push(format!("{name}: kubectl {command}"));
+            }
+        }
+    }
+    assert_none(&findings, "Add -n with the object's namespace.");
+}
+
 #[test]
 fn no_engine_is_named_outside_its_image() {
     let mut findings = vec![];

@@ -29,12 +29,21 @@ const EXIT_PLAN_BLOCKED: u8 = 4;
 
 /// A planned change is waiting for approval or for a backup. This is not a failure of the Database.
 #[derive(Debug)]
-pub struct PlanBlocked;
+pub struct PlanBlocked {
+    /// Name of the Database.
+    pub name: String,
+    /// Namespace of the Database.
+    pub namespace: String,
+}
 
 impl std::fmt::Display for PlanBlocked {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .write_str("the change is waiting for approval or for a backup. The command `kubectl backlot status` shows the details")
+        let Self { name, namespace } = self;
+        write!(
+            formatter,
+            "the change is waiting for approval or for a backup. For details, run: kubectl \
+             backlot status {name} -n {namespace}"
+        )
     }
 }
 
@@ -152,7 +161,10 @@ impl DatabaseRef {
     pub async fn get_running(&self, client: &Client) -> Result<Database> {
         let (database, name) = (self.get(client).await?, &self.database);
         if database.spec.stopped {
-            bail!("Database {name} is stopped. To start it, run: kubectl backlot start {name}");
+            bail!(
+                "Database {name} is stopped. To start it, run: kubectl backlot start {name} -n {}",
+                self.namespace(client)
+            );
         }
         Ok(database)
     }

@@ -76,19 +76,19 @@ enum Command {
         /// Name of the DatabaseLink.
         name: String,
         #[command(subcommand)]
-        verb: Option<link::Verb>,
+        subcommand: Option<link::LinkSubcommand>,
     },
     /// Show the progress of a DatabaseRollout, or control it.
     Rollout {
         /// Name of the DatabaseRollout.
         name: String,
         #[command(subcommand)]
-        verb: Option<Verb>,
+        subcommand: Option<RolloutSubcommand>,
     },
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum RolloutSubcommand {
     /// Wait until the rollout is complete. Fails if it halts.
     Wait,
     /// Pause the rollout, so that no further Databases are updated.
@@ -166,15 +166,15 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
             let rows = all.iter().map(|it| (team(it), columns::usage(it)));
             output.print(&all, |_| named_table(&month, columns::USAGE, rows))
         }
-        Some(Command::Link { name, verb }) => {
-            link::run(&Api::all(client), &name, verb, output).await
+        Some(Command::Link { name, subcommand }) => {
+            link::run(&Api::all(client), &name, subcommand, output).await
         }
-        Some(Command::Rollout { name, verb }) => {
+        Some(Command::Rollout { name, subcommand }) => {
             ensure!(
                 namespace.is_none(),
                 "a DatabaseRollout is cluster-scoped. Omit -n"
             );
-            rollout(&Api::all(client), &name, verb, output).await
+            rollout(&Api::all(client), &name, subcommand, output).await
         }
     }
 }
@@ -264,19 +264,19 @@ async fn list<K: Resource<DynamicType = ()> + Clone + DeserializeOwned>(
 async fn rollout(
     api: &Api<DatabaseRollout>,
     name: &str,
-    verb: Option<Verb>,
+    subcommand: Option<RolloutSubcommand>,
     output: Output,
 ) -> Result<()> {
     let rollout = api.get(name).await?;
-    let order = match verb {
+    let order = match subcommand {
         None => return output.print(&rollout, |_| text(&rollout)),
-        Some(Verb::Wait) => return wait(api, name).await,
-        Some(Verb::Pause) => RolloutCommand::Pause,
-        Some(Verb::Resume) => RolloutCommand::Resume,
-        Some(Verb::Promote) => RolloutCommand::Promote,
-        Some(Verb::Retry) => RolloutCommand::Retry,
-        Some(Verb::Rollback) => RolloutCommand::Rollback,
-        Some(Verb::Skip { place }) => RolloutCommand::Skip { place },
+        Some(RolloutSubcommand::Wait) => return wait(api, name).await,
+        Some(RolloutSubcommand::Pause) => RolloutCommand::Pause,
+        Some(RolloutSubcommand::Resume) => RolloutCommand::Resume,
+        Some(RolloutSubcommand::Promote) => RolloutCommand::Promote,
+        Some(RolloutSubcommand::Retry) => RolloutCommand::Retry,
+        Some(RolloutSubcommand::Rollback) => RolloutCommand::Rollback,
+        Some(RolloutSubcommand::Skip { place }) => RolloutCommand::Skip { place },
     };
     ensure!(
         order == RolloutCommand::Rollback || !is_finished(&rollout),

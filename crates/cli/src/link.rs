@@ -14,7 +14,7 @@ use crate::table::{Output, table};
 
 /// Subcommands of `backlot fleet link`.
 #[derive(Debug, Subcommand)]
-pub enum Verb {
+pub enum LinkSubcommand {
     /// Move writes to the other Database of a DatabaseLink, without losing data.
     Switchover {
         /// Database that will accept writes: the name of its site, `source` or `target`.
@@ -23,7 +23,7 @@ pub enum Verb {
         #[arg(long, value_name = "TOKEN")]
         force: Option<String>,
     },
-    /// Delete all data of the replica Database, and replace it with a copy of the primary's data.
+    /// Delete all data of the mirror, and replace it with a copy of the writer's data.
     Reseed {
         /// Token that confirms the data loss, as shown by `fleet link NAME`.
         token: String,
@@ -43,7 +43,7 @@ const TRANSIENT_REASONS: [Reason; 7] = [
 
 const PENDING_SWITCHOVER_HINT: &str = "A requested switchover stays pending and starts as soon as possible. To cancel it, switch over to the Database that currently accepts writes.";
 
-/// Shows a DatabaseLink, or runs the subcommand `verb` on it and waits for the result.
+/// Shows a DatabaseLink, or runs `subcommand` on it and waits for the result.
 ///
 /// # Errors
 ///
@@ -51,17 +51,18 @@ const PENDING_SWITCHOVER_HINT: &str = "A requested switchover stays pending and 
 pub async fn run(
     api: &Api<DatabaseLink>,
     name: &str,
-    verb: Option<Verb>,
+    subcommand: Option<LinkSubcommand>,
     output: Output,
 ) -> Result<()> {
     let link = api.get(name).await?;
     let status = link.status.as_ref().context(
         "the hub has not processed this DatabaseLink yet. Check that the hub is running in the current cluster",
     )?;
-    let Some(verb) = verb else {
+    let Some(subcommand) = subcommand else {
         return output.print(&link, |_| text(&link, status));
     };
-    let patch = json!({"metadata": {"uid": link.uid()}, "spec": spec_patch(&link, status, &verb)?});
+    let patch =
+        json!({"metadata": {"uid": link.uid()}, "spec": spec_patch(&link, status, &subcommand)?});
     // The hub only retries an abandoned switchover after a spec change.
     let is_abandoned = status.abandoned_generation == link.metadata.generation;
     if let Some(decision) = status.decision.as_ref().filter(|_| is_abandoned) {
@@ -72,7 +73,10 @@ pub async fn run(
     let edited = api
         .patch(name, &PatchParams::default(), &Patch::Merge(patch))
         .await?;
-    let is_forced = matches!(verb, Verb::Switchover { force: Some(_), .. });
+    let is_forced = matches!(
+        subcommand,
+        LinkSubcommand::Switchover { force: Some(_), .. }
+    );
     let mut progress = ProgressPrinter::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -94,11 +98,14 @@ pub async fn run(
             } else {
                 Reason::Replicating
             };
-        ensure!(
-            is_done || TRANSIENT_REASONS.contains(&reason),
-            "{}\n{PENDING_SWITCHOVER_HINT}",
-            status.summary
-        );
+        if !is_done && !TRANSIENT_REASONS.contains(&reason) {
+            match subcommand {
+                LinkSubcommand::Switchover { .. } => {
+                    bail!("{}\n{PENDING_SWITCHOVER_HINT}", status.summary)
+                }
+                LinkSubcommand::Reseed { .. } => bail!(status.summary),
+            }
+        }
         progress.print(status.summary);
         if is_done {
             return Ok(());
@@ -106,17 +113,21 @@ pub async fn run(
     }
 }
 
-fn spec_patch(link: &DatabaseLink, status: &DatabaseLinkStatus, verb: &Verb) -> Result<Value> {
+fn spec_patch(
+    link: &DatabaseLink,
+    status: &DatabaseLinkStatus,
+    subcommand: &LinkSubcommand,
+) -> Result<Value> {
     ensure!(
         link.spec.topology == Topology::Mirror,
         "cannot switch over or reseed: both Databases of a Peer link accept writes"
     );
-    let (token, spec) = match verb {
-        Verb::Reseed { token } => (
+    let (token, spec) = match subcommand {
+        LinkSubcommand::Reseed { token } => (
             Some(token),
             json!({"reseed": DataLossConfirmation::accept(token), "forceFailover": null}),
         ),
-        Verb::Switchover { to, force } => {
+        LinkSubcommand::Switchover { to, force } => {
             let is_named = |side: &Side| {
                 link.spec.at(*side).site == *to || format!("{side:?}").eq_ignore_ascii_case(to)
             };
@@ -187,7 +198,7 @@ mod tests {
             spec_patch(
                 &link,
                 &status,
-                &Verb::Switchover {
+                &LinkSubcommand::Switchover {
                     to: to.to_owned(),
                     force: force.map(str::to_owned),
                 },

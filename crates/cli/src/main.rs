@@ -69,8 +69,8 @@ enum Command {
         /// Hash of the change plan to approve, as shown by the `plan` and `status` commands.
         hash: String,
     },
-    /// List the settings of a DatabaseClass, with allowed values, defaults and restart
-    /// requirements.
+    /// Describe a DatabaseClass: its settings, upgrade paths, maintenance tasks, grants and object
+    /// types.
     Explain(explain::QueryArguments),
     /// Manage Databases, rollouts and replication links across clusters. Run it against the hub
     /// cluster.
@@ -112,7 +112,8 @@ enum Command {
         /// Name of the maintenance task to run.
         task: String,
     },
-    /// Cancel the unfinished operations of a Database. Running steps are not interrupted.
+    /// Cancel the unfinished operations of a Database. Running steps are not interrupted, and
+    /// in-place restores are not cancelled.
     Cancel {
         #[command(flatten)]
         database_ref: DatabaseRef,

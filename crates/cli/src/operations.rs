@@ -54,7 +54,7 @@ pub async fn cancel(client: Client, database_ref: DatabaseRef, only: Option<Stri
     unfinished.retain(|it| only.is_none_or(|name| it.name_any() == name));
     ensure!(
         !unfinished.is_empty(),
-        "Database {} has no matching DatabaseOperation that can be cancelled. To undo a spec change, revert the spec",
+        "Database {} has no matching DatabaseOperation that can be cancelled. To undo a spec change, revert the spec. To cancel an in-place restore, delete its DatabaseOperation",
         database_ref.database
     );
     // Cancel the newest first, so that no queued operation starts in the meantime.
@@ -129,7 +129,13 @@ pub async fn wait(client: Client, database_ref: DatabaseRef) -> Result<()> {
             let is_done = is_done(&database)?;
             let restore = status.backup.as_ref().and_then(|it| it.restore_progress);
             progress.show(summary, restore);
-            ensure!(stopped || !is_plan_blocked(&database, status), PlanBlocked);
+            ensure!(
+                stopped || !is_plan_blocked(&database, status),
+                PlanBlocked {
+                    name: database.name_any(),
+                    namespace: database_ref.namespace(&client).to_owned()
+                }
+            );
             let obstacle = find(&status.conditions, "Degraded")
                 .filter(|it| it.status == "True" && has_reason(it, &NEEDS_INTERVENTION));
             blocked_polls = if obstacle.is_some() {

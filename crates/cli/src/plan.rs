@@ -115,7 +115,8 @@ pub async fn approve(client: Client, database_ref: DatabaseRef, hash: String) ->
     let pending = pending.with_context(|| format!("Database {name} has no pending plan"))?;
     ensure!(
         pending.hash == hash,
-        "the pending plan has a different hash from the one you specified, so it was not approved. To review it, run: kubectl backlot plan {name}"
+        "the pending plan has a different hash from the one you specified, so it was not approved. To review it, run: kubectl backlot plan {name} -n {}",
+        database_ref.namespace(&client)
     );
     let patch = Patch::Merge(json!({"metadata": {"annotations": {labels::APPROVED: hash}}}));
     database_ref

@@ -29,7 +29,7 @@ pub struct Arguments {
     /// volumes.
     #[arg(long)]
     in_place: bool,
-    /// The moment to restore, e.g. 2026-12-17T03:10:00Z. Defaults to the latest state.
+    /// The point in time to restore, e.g. 2026-12-17T03:10:00Z. Defaults to the latest state.
     #[arg(long)]
     time: Option<Timestamp>,
     /// Name of the DatabaseBackup to restore, without replaying the log.

@@ -412,7 +412,11 @@ fn step_for_data(data: DataState, facts: &Facts<'_>, member: &Member, group: &Gr
 }
 
 /// The advice in error messages about a volume that cannot be reused: replace the member.
-const REPLACE: &str = "replace the member (docs/how-to/databases/replace-a-lost-volume.md)";
+const REPLACE: &str = concat!(
+    "replace the member. See ",
+    env!("CARGO_PKG_REPOSITORY"),
+    "/blob/main/docs/how-to/databases/replace-a-lost-volume.md"
+);
 
 /// Returns why the operator's configuration or the volume prevents this member from running, if
 /// either does.

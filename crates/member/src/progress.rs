@@ -84,7 +84,7 @@ pub struct Growth {
 }
 
 impl Growth {
-    /// Starts with the size of the files before the call, in bytes.
+    /// Creates a tracker. `bytes` is the size of the files before the verb starts.
     pub fn starting_at(bytes: u64) -> Self {
         Self {
             lowest: bytes,

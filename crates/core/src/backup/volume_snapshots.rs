@@ -470,7 +470,8 @@ pub(super) fn chosen(
         .ok_or_else(|| {
             refused(&format!(
                 "this namespace has no snapshot {name} of Database {source}; see kubectl get \
-                 databasebackups"
+                 databasebackups -n {}",
+                desired.namespace
             ))
         })?;
     let moment = snapshot

@@ -186,7 +186,8 @@ fn may_run_members(
     // Members that have joined can start from the view stored on their volumes.
     let is_bootstrapped = groups.iter().any(|group| group.bootstrapped);
     // Without the NetworkPolicy, the peer ports are open to every pod. That keeps a Database from
-    // starting, but must not turn the loss of a pod into an outage.
+    // starting, but must not turn the loss of a pod into an outage. A Database with adopted volumes
+    // counts as starting whenever it has no pod.
     let has_policy = named(&snapshot.objects.policies, &desired.name).is_some();
     let has_started = is_bootstrapped && !adoption::is_starting(snapshot, desired, groups);
     // Pods mount the Secret.

@@ -77,7 +77,8 @@ pub(crate) fn identity(snapshot: &Snapshot) -> Result<Identity, Refusal> {
             format!(
                 "claim {claim} holds data of an earlier Database, and its Secret {secret_name} is \
                  missing or belongs to a different database. To keep the data, run kubectl \
-                 backlot adopt {name}; otherwise delete the claim"
+                 backlot adopt {name} -n {}; otherwise delete the claim",
+                database.namespace().unwrap_or_default()
             ),
         ));
     }
@@ -143,7 +144,8 @@ fn retained_cluster(snapshot: &Snapshot) -> Result<String, Refusal> {
             format!(
                 "volumes and Secret {secret_name} of an earlier Database {name} of class \
                  {class} still exist and cannot be used with class {desired}. Choose another \
-                 name, or delete the Secret and the claims {name}-*"
+                 name, or delete the Secret and the claims labelled {}={name}",
+                labels::DATABASE
             ),
         ));
     }
@@ -212,8 +214,9 @@ pub(crate) fn check_adopted(
                 Reason::RetainedVolumesMissing,
                 format!(
                     "Secret {secret} belongs to a database that was already initialized, but none \
-                     of its volumes exists. Restore the claims {database}-*, or delete the Secret \
-                     to start with an empty database"
+                     of its volumes exists. Restore the claims labelled {}={database}, or delete \
+                     the Secret to start with an empty database",
+                    labels::DATABASE
                 ),
             )
         })

@@ -65,7 +65,8 @@ pub(crate) fn cluster_secret(
                 format!(
                     "Secret {name} is missing. Members keep running, but keys and passwords for \
                      existing data are never regenerated. Restore it with kubectl backlot \
-                     adopt, or from a backup"
+                     adopt {} -n {}, or from a backup",
+                    desired.name, desired.namespace
                 ),
             ));
         }
@@ -426,8 +427,8 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         plan.activities.push(stuck(
             Reason::NameConflict,
             format!(
-                "pod {name} exists and does not belong to this Database. Delete it, or rename the \
-                 Database"
+                "pod {name} exists and does not belong to this Database. Delete it, or create \
+                 the Database under another name"
             ),
         ));
     } else if pods::has_ended(pod) && may_delete_pod {
@@ -463,7 +464,9 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
             Reason::PodRelabelled,
             format!(
                 "pod {name} has lost its label, so no Service or PodDisruptionBudget selects \
-                 it. Restore the label: kubectl label pod {name} --overwrite {key}={component}"
+                 it. Restore the label: kubectl label pod {name} -n {} --overwrite \
+                 {key}={component}",
+                group.desired.namespace
             ),
         ));
     }

@@ -139,11 +139,11 @@ pub(crate) fn has_outdated_request(
 /// Returns a notice if a claim has another StorageClass than the operator requested.
 pub(crate) fn overridden_class(group: &Group<'_>) -> Option<Activity> {
     let requested = group.component.storage_class.as_deref()?;
-    let members = group.record.members.iter();
-    let names =
-        members.flat_map(|it| names::claims(&group.desired.manifest, &it.name).into_values());
-    let mut claims = names.filter_map(|name| group.snapshot.objects.claim(&name));
-    claims.find_map(|claim| {
+    let mut claims = group.record.members.iter().flat_map(|member| {
+        let names = names::claims(&group.desired.manifest, &member.name).into_values();
+        names.filter_map(move |name| Some((&member.name, group.snapshot.objects.claim(&name)?)))
+    });
+    claims.find_map(|(member, claim)| {
         let actual = claim.spec.as_ref()?.storage_class_name.as_deref()?;
         let is_overridden =
             actual != requested && ClaimRequest::of(claim)?.class == Some(requested);
@@ -151,8 +151,10 @@ pub(crate) fn overridden_class(group: &Group<'_>) -> Option<Activity> {
             let message = format!(
                 "claim {} has StorageClass {actual} instead of {requested}, because an admission \
                  policy or a restore changed it. Set storageClassName to {actual}, or run kubectl \
-                 backlot rebuild to request a new volume",
-                claim.name_any()
+                 backlot rebuild {} {member} -n {} to request a new volume",
+                claim.name_any(),
+                group.desired.name,
+                group.desired.namespace
             );
             paused(Reason::StorageClassOverridden, message)
         })
@@ -253,7 +255,7 @@ fn timeout_message(
     claim: &PersistentVolumeClaim,
 ) -> Option<String> {
     let (snapshot, name) = (group.snapshot, claim.name_any());
-    let command = format!("kubectl describe pvc {name}");
+    let command = format!("kubectl describe pvc {name} -n {}", group.desired.namespace);
     if is_timed_out(snapshot, claim, "Resizing", None) {
         return Some(format!(
             "the storage driver has not finished after several minutes. See {command}"
@@ -353,7 +355,8 @@ pub(crate) fn why_unbound(group: &Group<'_>, member: &str, scheduler: &str) -> O
     Some(match &claim.spec.as_ref()?.storage_class_name {
         Some(class) => format!(
             ". Claim {name} has no volume yet. Check that StorageClass `{class}` exists and can \
-             provision one. See kubectl describe pvc {name}"
+             provision one. See kubectl describe pvc {name} -n {}",
+            group.desired.namespace
         ),
         None => format!(
             ". Claim {name} names no StorageClass, and the Kubernetes cluster has no default. Set \

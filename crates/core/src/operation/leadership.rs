@@ -415,9 +415,9 @@ fn surviving_members<'a>(
     let why = if group.status(unaccounted).is_some() {
         format!(
             "{unaccounted} is reachable, but its engine is not running: see the Database's \
-             conditions. Repair the member, or delete its claim and its pod, which loses any \
-             data that only this member has. To continue from the data of one member, create a \
-             DatabaseOperation with spec.recoverQuorum.member"
+             conditions. Repair the member. To lose any data that only this member has and \
+             continue without it, delete its claim and its pod. To continue from the data of one \
+             member, create a DatabaseOperation with spec.recoverQuorum.member"
         )
     } else {
         format!(

@@ -122,7 +122,7 @@ pub struct DesiredComponent {
 /// The files that members mount.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DesiredFiles {
-    /// Identifies the names and contents of all files. Empty if there are none.
+    /// Digest of the names and contents of all files. Empty if there are none.
     pub digest: String,
     /// Where to copy each file from. Empty if one of the sources is unavailable.
     pub entries: Vec<FileEntry>,

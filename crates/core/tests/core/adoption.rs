@@ -172,7 +172,8 @@ fn bootstrapped_cluster_without_volumes_is_rejected() {
             [
                 "RetainedVolumesMissing: Secret orders-cluster belongs to a database that was \
                  already initialized, but none of its volumes exists. Restore the claims \
-                 orders-*, or delete the Secret to start with an empty database"
+                 labelled backlot.dev/database=orders, or delete the Secret to start with an empty \
+                 database"
             ]
         );
         world.objects.secret = None;
@@ -234,7 +235,7 @@ fn another_class_does_not_get_the_volumes() {
         [
             "RetainedClassMismatch: volumes and Secret orders-cluster of an earlier Database \
              orders of class acme still exist and cannot be used with class other. Choose another name, or delete the \
-             Secret and the claims orders-*"
+             Secret and the claims labelled backlot.dev/database=orders"
         ]
     );
 }

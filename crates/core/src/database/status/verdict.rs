@@ -7,6 +7,7 @@ use backlot_standard::link::LinkRole;
 use backlot_standard::request::MemberState;
 use backlot_standard::result::ClusterHealth;
 use jiff::SignedDuration;
+use kube::ResourceExt as _;
 
 use super::members::agent;
 use crate::lifecycle::validate::Refusal;
@@ -104,7 +105,8 @@ fn readable(snapshot: &Snapshot, link: &LinkRecord) -> Verdict {
     if link.role() != LinkRole::Mirror {
         let message = format!(
             "replication link {name} does not allow client writes; see kubectl get \
-                 localdatabaselink"
+             localdatabaselink -n {}",
+            snapshot.database.namespace().unwrap_or_default()
         );
         let reason = if link.role() == LinkRole::Seeding {
             Reason::Seeding

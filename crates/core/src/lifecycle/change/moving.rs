@@ -350,9 +350,9 @@ fn hand_over(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, name: &
             "set spec.members to 2 and "
         };
         let why = format!(
-            "{loss}. To proceed anyway, {first}run kubectl backlot switchover {} \
+            "{loss}. To proceed anyway, {first}run kubectl backlot switchover {} -n {} \
              --accept-data-loss",
-            group.desired.name
+            group.desired.name, group.desired.namespace
         );
         stuck(Reason::UnreplicatedData, stays(&why))
     } else {

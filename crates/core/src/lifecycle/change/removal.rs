@@ -261,17 +261,17 @@ pub(super) fn remove(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
             }
         }
     }
-    let is_marking = next
+    let marked = next
         .members
         .iter()
-        .any(|member| member.state == MemberState::Leaving);
-    if is_marking && !is_any_departing {
+        .find(|member| member.state == MemberState::Leaving);
+    if let Some(member) = marked.filter(|_| !is_any_departing) {
         plan.activities.push(working(
             Reason::ScalingDown,
-            "a member is marked for removal from the database cluster",
+            format!("preparing to remove {}", member.name),
         ));
     }
-    if is_marking || is_any_departing {
+    if marked.is_some() || is_any_departing {
         Progress::Busy
     } else {
         Progress::Settled

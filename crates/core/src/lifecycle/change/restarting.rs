@@ -265,8 +265,8 @@ fn data_is_unreplicated(context: &RestartContext<'_>) -> Option<Activity> {
         .filter(|_| !unreplicated::is_loss_accepted(group, name))?;
     let message = format!(
         "cannot restart {name} yet: {loss}. To proceed anyway, delete any pending \
-         DatabaseOperation and run kubectl backlot restart {} --accept-data-loss",
-        group.desired.name
+         DatabaseOperation and run kubectl backlot restart {} -n {} --accept-data-loss",
+        group.desired.name, group.desired.namespace
     );
     Some(stuck(Reason::UnreplicatedData, message))
 }

@@ -65,8 +65,9 @@ pub fn step(facts: &Facts<'_>) -> Step {
         let other = (
             Reason::AlreadyLinked,
             format!(
-                "the Database is already part of the link {} and can have only one link",
-                it.spec.link_name
+                "the Database already belongs to DatabaseLink {}, and can have only one link. \
+                 Delete the new DatabaseLink {}",
+                it.spec.link_name, local_link.spec.link_name
             ),
         );
         if is_own(&&it) { Ok(it) } else { Err(other) }

@@ -180,7 +180,9 @@ impl Rotation<'_> {
         };
         let (member, name) = (&self.members().find(is_old)?.name, &self.desired.name);
         Some(format!(
-            "spec.rotation: the agent of {member} is too old to support rotation. Update it with kubectl backlot restart {name}"
+            "spec.rotation: the agent of {member} is too old to support rotation. Update it with \
+             kubectl backlot restart {name} -n {}",
+            self.desired.namespace
         ))
     }
 

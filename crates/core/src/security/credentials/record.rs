@@ -155,7 +155,8 @@ pub(crate) fn outdated(snapshot: &Snapshot) -> Option<Activity> {
         let message = format!(
             "Secret {name} is an outdated copy, whose keys or passwords have since changed. \
              Restore the newest copy of the Secret. If the Database's volumes are retained, you \
-             can instead run kubectl backlot adopt {database}"
+             can instead run kubectl backlot adopt {database} -n {}",
+            snapshot.database.namespace().unwrap_or_default()
         );
         stuck(Reason::SecretOutdated, message)
     })

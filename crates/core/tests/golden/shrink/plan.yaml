@@ -5,7 +5,7 @@ records:
 - orders-2 joined incarnation inc-2 engineId e-2
 - 'Leave orders-1: executor none, operation -'
 activities:
-- 'Working ScalingDown: a member is marked for removal from the database cluster'
+- 'Working ScalingDown: preparing to remove orders-1'
 writes:
 - apply Budget orders
 view:

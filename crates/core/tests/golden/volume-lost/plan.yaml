@@ -6,7 +6,7 @@ records:
 - 'Leave orders-2: executor none, operation -'
 activities:
 - 'Working Replacing: orders-2 lost its volume and is being replaced'
-- 'Working ScalingDown: a member is marked for removal from the database cluster'
+- 'Working ScalingDown: preparing to remove orders-2'
 events:
 - 'Replacing: orders-2 lost its volume and is being replaced'
 view:
