@@ -12,7 +12,7 @@ use crate::import::{self, blue_green};
 use crate::lifecycle::groups::groups;
 use crate::lifecycle::validate::{self, Validation};
 use crate::lifecycle::{adoption, change, deletion, objects, stopping, volumes};
-use crate::model::reason::paused;
+use crate::model::reason::{creating, paused};
 use crate::model::snapshot::{Snapshot, named};
 use crate::network::exposure;
 use crate::planning::cluster::Group;
@@ -149,6 +149,8 @@ pub fn plan_towards(snapshot: &Snapshot, desired: &Desired) -> Plan {
         if has_keys {
             change::advance(&groups, &mut next, &mut plan);
         }
+    } else if has_keys && adoption::is_starting(snapshot, desired, &next) {
+        plan.activities.push(creating());
     }
     plan.activities
         .extend(volumes::nearly_full(snapshot, &next));

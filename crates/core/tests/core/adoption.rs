@@ -192,7 +192,7 @@ fn volumes_without_their_secret_are_not_touched() {
         [
             "VolumeIdentityMismatch: claim orders-0 holds data of an earlier Database, and its \
              Secret orders-cluster is missing or belongs to a different database. To keep the \
-             data, run kubectl backlot adopt orders; otherwise delete the claim"
+             data, run kubectl backlot adopt orders -n default; otherwise delete the claim"
         ]
     );
 }

@@ -88,7 +88,7 @@ fn unschedulable_pod_is_reported_with_its_storage_class() {
         plan.activities[0].message,
         "pod orders-1 is not starting: pod has unbound immediate PersistentVolumeClaims. Claim orders-1 has no \
          volume yet. Check that StorageClass `fsat` exists and can provision one. See kubectl describe pvc \
-         orders-1"
+         orders-1 -n default"
     );
     // A new pod gets time to bind its volume and be scheduled.
     let now = world.snapshot().now;
@@ -108,7 +108,7 @@ fn relabeled_pod_is_reported_with_the_repair_command() {
     let plan = world.plan();
     assert_eq!((plan.writes.len(), plan.activities.len()), (0, 1));
     assert_eq!(plan.activities[0].reason, Reason::PodRelabelled);
-    let command = format!("kubectl label pod orders-1 --overwrite {label}=data");
+    let command = format!("kubectl label pod orders-1 -n default --overwrite {label}=data");
     assert!(plan.activities[0].message.ends_with(&command));
 }
 
