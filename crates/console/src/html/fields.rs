@@ -11,10 +11,26 @@ use serde_json::{Value, json};
 
 use crate::failure::Failure;
 
+/// A decoded field takes about 100 bytes, however short it is in the request.
+const MAX_FIELDS: usize = 2048;
+
 /// Form values by field name.
 #[derive(Clone, Default, Deserialize)]
-#[serde(transparent)]
+#[serde(try_from = "BTreeMap<String, String>")]
 pub struct FormValues(pub BTreeMap<String, String>);
+
+impl TryFrom<BTreeMap<String, String>> for FormValues {
+    type Error = String;
+
+    fn try_from(values: BTreeMap<String, String>) -> Result<Self, String> {
+        if values.len() > MAX_FIELDS {
+            return Err(format!(
+                "the form has more than {MAX_FIELDS} fields; use kubectl for this change"
+            ));
+        }
+        Ok(Self(values))
+    }
+}
 
 impl FormValues {
     /// Reads the initial values of `fields` from an object.

@@ -7,6 +7,7 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::HeaderMap;
 use maud::html;
+use serde::Deserialize;
 
 use crate::auth::Authenticator;
 use crate::caller::Console;
@@ -24,16 +25,23 @@ pub(crate) async fn open(
     }
 }
 
+/// Unknown fields are discarded, because the memory budget does not cover anonymous requests.
+#[derive(Deserialize)]
+pub(crate) struct Credentials {
+    #[serde(default)]
+    token: String,
+}
+
 pub(crate) async fn submit(
     State(console): State<Arc<Console>>,
-    Form(values): Form<FormValues>,
+    Form(credentials): Form<Credentials>,
 ) -> Result<Response, Failure> {
     let Authenticator::Tokens(tokens) = &console.authenticator else {
         return Err(Failure::not_found());
     };
     let show_error = |it: Failure| (it.code, form(Some(&it.message))).into_response();
     Ok(tokens
-        .sign_in(values.get("token"))
+        .sign_in(&credentials.token)
         .await
         .unwrap_or_else(show_error))
 }

@@ -74,6 +74,20 @@ fn as_user(user: &str, request: Builder) -> Builder {
 }
 
 #[tokio::test(start_paused = true)]
+async fn forms_with_many_fields_are_not_kept_in_memory() {
+    let app = app(&World::new().await);
+    let fields = (0..5000).map(|it| it.to_string()).collect::<Vec<_>>();
+    let fields = fields.join("&");
+    let query = Request::get(format!("/databases?{fields}"));
+    let response = call(app.clone(), as_user("shopper", query), "").await;
+    assert_eq!(response.status(), 400);
+    // Signing in decodes only the token.
+    let form = format!("{fields}&token=shopper");
+    let response = call(app, post("/sign-in", "same-origin"), &form).await;
+    assert_eq!(response.status(), 303);
+}
+
+#[tokio::test(start_paused = true)]
 async fn session_shows_only_authorized_databases_and_ends_at_sign_out() {
     let app = app(&World::new().await);
     let sign_in = |body| call(app.clone(), post("/sign-in", "same-origin"), body);
