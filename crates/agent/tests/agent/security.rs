@@ -248,6 +248,26 @@ fn idle_connections_block_neither_probes_nor_authenticated_clients() {
 }
 
 #[test]
+fn the_connections_of_one_member_do_not_block_other_clients() {
+    let mut member = TestMember::usual();
+    member.bootstrap();
+    let client = |name: &str| {
+        let certificate = member.ca.issue(&names::member(name, UID), false);
+        Client::new(&member.ca, Some(certificate), member.port)
+    };
+    let hostile = client("hostile-1");
+    let open = |_| {
+        let mut connection = hostile.open().unwrap();
+        let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
+        std::io::Write::write_all(&mut connection, request).unwrap();
+        connection
+    };
+    let _kept_open: Vec<_> = (0..70).map(open).collect();
+    assert_eq!(member.operator.get("/v1/status").unwrap().status, 200);
+    assert_eq!(client("honest-2").get("/livez").unwrap().status, 200);
+}
+
+#[test]
 fn a_forged_view_on_the_volume_is_ignored() {
     let mut member = TestMember::usual();
     member.bootstrap();

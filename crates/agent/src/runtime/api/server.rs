@@ -3,6 +3,8 @@
 //! Invariant: every step has a time and size limit, so a client cannot occupy a thread or unbounded
 //! memory.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,8 +25,8 @@ use crate::runtime::api::respond::Body;
 use crate::runtime::api::routes;
 use crate::runtime::api::tls::{self, Peer};
 
-/// Maximum number of authenticated connections.
-const MAX_AUTHENTICATED: usize = 64;
+/// Maximum number of connections of one authenticated client.
+const MAX_CONNECTIONS_PER_PEER: usize = 64;
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum lifetime of an unauthenticated connection after its handshake.
@@ -58,18 +60,32 @@ fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(64)
 }
 
+/// Connection permits by client identity, so that a compromised member cannot lock out the operator
+/// or other members.
+#[derive(Default)]
+struct PeerPermits(RefCell<HashMap<Peer, Rc<Semaphore>>>);
+
+impl PeerPermits {
+    fn of(&self, peer: &Peer) -> Rc<Semaphore> {
+        let mut by_peer = self.0.borrow_mut();
+        by_peer.retain(|_, permits| Rc::strong_count(permits) > 1);
+        let new = || Rc::new(Semaphore::new(MAX_CONNECTIONS_PER_PEER));
+        by_peer.entry(peer.clone()).or_insert_with(new).clone()
+    }
+}
+
 /// Serves the runtime's API.
 pub async fn serve(listener: TcpListener, runtime: Rc<Runtime>) {
     let limiter = ConnectionLimiter::default();
-    let trusted = Rc::new(Semaphore::new(MAX_AUTHENTICATED));
+    let permits = Rc::new(PeerPermits::default());
     loop {
         let Some((stream, address)) = accept(&listener).await else {
             continue;
         };
         tls::refresh(&runtime.identity);
-        let (runtime, trusted) = (runtime.clone(), trusted.clone());
+        let (runtime, permits) = (runtime.clone(), permits.clone());
         limiter.enter(address, |slot| {
-            handle_connection(runtime, stream, slot, trusted)
+            handle_connection(runtime, stream, slot, permits)
         });
     }
 }
@@ -78,7 +94,7 @@ async fn handle_connection(
     runtime: Rc<Runtime>,
     stream: TcpStream,
     slot: Slot,
-    trusted: Rc<Semaphore>,
+    permits: Rc<PeerPermits>,
 ) {
     let config = runtime.identity.borrow().config.clone();
     let Some((stream, peer)) = handshake(stream, config.clone(), &runtime.member.cluster_uid).await
@@ -110,7 +126,8 @@ async fn handle_connection(
         let _ = tokio::time::timeout(ANONYMOUS_TIMEOUT, served).await;
         return drop(slot);
     }
-    let _guard = trusted.acquire().await;
+    let permits = permits.of(&peer);
+    let _permit = permits.acquire().await;
     drop(slot);
     let mut served = std::pin::pin!(served);
     // Recheck the CA periodically, because a watch never ends. A running backup may finish.

@@ -26,7 +26,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use crate::log::{self, Level};
 
 /// The identity of a client.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Peer {
     /// The operator of this cluster.
     Operator,
