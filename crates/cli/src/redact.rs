@@ -3,6 +3,9 @@
 //! It removes known secret values, the values of keys that suggest a credential, and the passwords
 //! in common syntaxes. It cannot recognize application data.
 
+use std::ops::Range;
+
+use backlot_api::labels;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use regex::Regex;
 use serde_json::Value;
@@ -25,11 +28,10 @@ const MIN_SECRET_LENGTH: usize = 8;
 
 /// Redacts text and JSON.
 pub struct Redactor {
-    /// Longest first, because one value can contain another.
     known: Vec<String>,
     sensitive_key: Regex,
     sensitive_setting: Regex,
-    /// Patterns whose first group is kept, and whose remainder is a credential.
+    /// Patterns whose first group and group `end` are kept, and whose remainder is a credential.
     patterns: Vec<Regex>,
 }
 
@@ -42,7 +44,7 @@ impl Redactor {
     pub fn new(known: &[String]) -> Result<Self, regex::Error> {
         let mut known: Vec<_> = known.iter().flat_map(|it| spellings(it)).collect();
         known.retain(|it| it.len() >= MIN_SECRET_LENGTH);
-        known.sort_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
+        known.sort();
         known.dedup();
         // Whether a backslash escapes a quote depends on the engine, so a match continues to the
         // next separator, and never past the end of its line.
@@ -84,13 +86,33 @@ impl Redactor {
 
     /// Returns `text` without credentials.
     pub fn text(&self, text: &str) -> String {
-        let without_known = self
-            .known
-            .iter()
-            .fold(text.to_owned(), |text, it| text.replace(it, REDACTED));
-        let replacement = format!("${{1}}{REDACTED}${{end}}");
-        let apply = |text: String, it: &Regex| it.replace_all(&text, &replacement).into_owned();
-        self.patterns.iter().fold(without_known, apply)
+        // All searches use the original text. After a replacement, a pattern could miss its keyword,
+        // or a known value could be split.
+        let mut ranges: Vec<_> = self.known_values(text).chain(self.matches(text)).collect();
+        ranges.sort_by_key(|it| it.start);
+        let (mut redacted, mut position) = (String::new(), 0);
+        for range in ranges {
+            if range.start > position || redacted.is_empty() {
+                redacted.extend([&text[position..range.start], REDACTED]);
+            }
+            position = position.max(range.end);
+        }
+        redacted + &text[position..]
+    }
+
+    /// Returns the byte ranges of the known values in `text`.
+    fn known_values(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
+        let found = self.known.iter().flat_map(|it| text.match_indices(it));
+        found.map(|(start, value)| start..start + value.len())
+    }
+
+    /// Returns the byte ranges of the credentials that the patterns find in `text`.
+    fn matches(&self, text: &str) -> impl Iterator<Item = Range<usize>> {
+        let found = self.patterns.iter().flat_map(|it| it.captures_iter(text));
+        found.filter_map(|groups| {
+            let kept_suffix = groups.name("end").map_or(0, |it| it.len());
+            Some(groups.get(1)?.end()..groups.get(0)?.end() - kept_suffix)
+        })
     }
 
     /// Removes credentials from a Kubernetes object, and the metadata that repeats its content.
@@ -111,7 +133,9 @@ impl Redactor {
                         *it = REDACTED.into();
                     } else {
                         let is_secret = |name: &str| match key.as_str() {
-                            "annotations" => is_foreign_annotation(name),
+                            "annotations" | "serviceAnnotations" | "volumeClaimAnnotations" => {
+                                is_foreign_annotation(name)
+                            }
                             "config" => self.sensitive_setting.is_match(name),
                             _ => false,
                         };
@@ -132,11 +156,12 @@ fn sensitive_setting() -> Result<Regex, regex::Error> {
     Regex::new(&format!("(?i){SENSITIVE}|{SENSITIVE_SETTING}"))
 }
 
-/// Deployment tools copy whole manifests into annotations.
+/// Deployment tools copy whole manifests into annotations. The operator copies their annotations
+/// into [`labels::INHERITED`].
 fn is_foreign_annotation(key: &str) -> bool {
     let domain = key.split('/').next().unwrap_or_default();
     let is_known = domain.ends_with("backlot.dev") || domain.ends_with("kubernetes.io");
-    !is_known || domain.starts_with("kubectl.")
+    !is_known || domain.starts_with("kubectl.") || key == labels::INHERITED
 }
 
 /// Returns the forms in which a log can contain `secret`: whole or by line, and quoted for SQL, for
@@ -194,6 +219,10 @@ mod tests {
             "canary-known",
             r#"a "q\ canary"#,
             "first line\nline canary",
+            // These must not hide the keywords that the patterns need.
+            "password",
+            "PASSWORD",
+            "-----BEGIN PRIVATE KEY-----\nother\n-----END PRIVATE KEY-----",
         ];
         let redactor = Redactor::new(&known.map(str::to_owned)).unwrap();
         for line in [
@@ -241,6 +270,11 @@ mod tests {
                 "{redacted}"
             );
         }
+        let redactor = Redactor::new(&["5432".to_owned()]).unwrap();
+        assert_eq!(
+            redactor.text("acme://app:canary@db token: canary é"),
+            "acme://app:REDACTED@db token: REDACTED é"
+        );
         let harmless = "password authentication failed for user app at db:5432";
         assert_eq!(redactor.text(harmless), harmless);
     }
@@ -249,6 +283,8 @@ mod tests {
     fn credentials_are_removed_from_objects_but_references_are_kept() {
         let mut object = json!({
             "metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": "canary", "kapp.k14s.io/original": "canary"}},
+            "pod": {"annotations": {labels::INHERITED: "canary"}},
+            "inheritedMetadata": {"serviceAnnotations": {"example.com/a": "canary"}, "volumeClaimAnnotations": {"a": "canary"}},
             "config": {"ldap.bind_password": "canary", "conninfo": "user=a password=canary", "cache": "1Gi"},
             "components": [{"config": {"app.signing_key": "canary-key", "anon.salt": "canary", "app.key_v2": "canary"}}],
             "message": "parameter changed to canary-key",
