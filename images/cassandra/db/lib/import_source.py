@@ -150,7 +150,10 @@ class Source:
         return list(self.session.execute(statement, values))
 
     def selected_rows(self, table):
-        return [it for it in self.run(f"SELECT * FROM {table}") if it[0] in self.keyspaces]
+        """Filters by the column's name, because the source chooses the order of the columns. The
+        superuser writes to the keyspaces that these rows name."""
+        rows = self.run(f"SELECT * FROM {table}")
+        return [it for it in rows if it.keyspace_name in self.keyspaces]
 
     @staticmethod
     def selects(keyspace):
