@@ -11,6 +11,7 @@ use axum::routing::{get, post};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST, ORIGIN};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
+use crate::auth::MAX_TOKEN_BYTES;
 use crate::caller::{Console, RequestMemory};
 use crate::changes;
 use crate::failure::Failure;
@@ -58,12 +59,16 @@ pub fn app(console: Console) -> Router {
             get(changes::create::handle).post(changes::create::handle),
         )
         .route("/{change}", get(changes::handle).post(changes::handle));
+    let sign_in = get(sign_in::open).post(sign_in::submit);
     let mut router = Router::new()
         .route("/", get(attention::show))
         .route("/databases", get(databases::show))
         .nest("/databases/{site}/{namespace}/{name}", one_database)
         .route("/new", get(changes::create::choose))
-        .route("/sign-in", get(sign_in::open).post(sign_in::submit))
+        .route(
+            "/sign-in",
+            sign_in.layer(DefaultBodyLimit::max(MAX_TOKEN_BYTES)),
+        )
         .route("/sign-out", post(sign_in::sign_out))
         .route("/assets/{name}", get(asset));
     if console.backend.is_hub() {

@@ -11,6 +11,7 @@ use kube::Client;
 use crate::backend::User;
 use crate::failure::Failure;
 pub use loopback::Loopback;
+pub(crate) use tokens::MAX_TOKEN_BYTES;
 pub use tokens::{Tokens, review};
 
 /// How the console identifies users.

@@ -29,6 +29,8 @@ const MAX_SESSIONS_PER_USER: usize = 8;
 /// Maximum concurrent token validations. Prevents unauthenticated clients from flooding the API
 /// server through the console.
 const MAX_CONCURRENT_REVIEWS: usize = 8;
+/// Bounds the memory of the anonymous requests that wait for their validation.
+pub(crate) const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 /// The sessions of users who signed in with a token.
 pub struct Tokens {
@@ -100,6 +102,10 @@ impl Tokens {
     }
 
     async fn authenticate(&self, mut authorization: HeaderValue) -> Result<User, Failure> {
+        if authorization.len() > MAX_TOKEN_BYTES || !authorization.as_bytes().is_ascii() {
+            let message = format!("A token must be ASCII text of at most {MAX_TOKEN_BYTES} bytes.");
+            return Err(Failure::bad_request(message));
+        }
         authorization.set_sensitive(true);
         let anonymous = self.anonymous.clone();
         let service = tower::service_fn(move |mut request: http::Request<Body>| {

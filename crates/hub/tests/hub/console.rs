@@ -74,9 +74,22 @@ fn as_user(user: &str, request: Builder) -> Builder {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_tokens_are_rejected_before_their_validation() {
+    let app = app(&World::new().await);
+    let sign_in = |body| call(app.clone(), post("/sign-in", "same-origin"), body);
+    let long = "a".repeat(20_000);
+    let form = format!("token={long}");
+    assert_eq!(sign_in(&form).await.status(), 413);
+    // Decoding turns each invalid byte into three.
+    assert_eq!(sign_in("token=%FF").await.status(), 400);
+    let response = call(app.clone(), as_user(&long, Request::get("/")), "").await;
+    assert_eq!(response.status(), 400);
+}
+
+#[tokio::test(start_paused = true)]
 async fn forms_with_many_fields_are_not_kept_in_memory() {
     let app = app(&World::new().await);
-    let fields = (0..5000).map(|it| it.to_string()).collect::<Vec<_>>();
+    let fields = (0..3000).map(|it| it.to_string()).collect::<Vec<_>>();
     let fields = fields.join("&");
     let query = Request::get(format!("/databases?{fields}"));
     let response = call(app.clone(), as_user("shopper", query), "").await;
