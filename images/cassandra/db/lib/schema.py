@@ -7,7 +7,7 @@ import jmx
 import keyspaces
 from cql import quote
 
-# Backups and import sources are untrusted, so their statements may only define schema objects.
+# The statements of backups and import sources may only define schema objects.
 CREATES_OBJECT = re.compile(
     "CREATE (TYPE|TABLE|(CUSTOM )?INDEX|MATERIALIZED VIEW|FUNCTION|AGGREGATE) "
 )
