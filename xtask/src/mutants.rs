@@ -1,10 +1,12 @@
 //! `cargo xtask mutants`: breaks one election rule at a time and expects a test to fail for each.
 
 use std::fs;
-use std::path::Path;
-use std::process::{Command, Output};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use backlot_dev_cluster::process::capture;
+use backlot_e2e::profile::checkout;
 use serde::Deserialize;
 
 const CRATE: &str = "crates/election";
@@ -18,94 +20,102 @@ struct Mutant {
     replace: String,
 }
 
-/// Tests every mutant in a copy of the crate.
+impl Mutant {
+    fn all() -> Result<Vec<Self>> {
+        let list = fs::read_to_string(checkout().join(CRATE).join("tests/mutants.yaml"))?;
+        Ok(serde_norway::from_str(&list)?)
+    }
+
+    fn path(&self, workspace: &Path) -> PathBuf {
+        workspace.join(CRATE).join("src").join(&self.file)
+    }
+
+    /// Returns the mutated `source`.
+    fn apply(&self, source: &str) -> Result<String> {
+        let count = source.matches(&self.find).count();
+        ensure!(
+            count == 1,
+            "{}: its text occurs {count} times in {}; correct tests/mutants.yaml",
+            self.name,
+            self.file
+        );
+        Ok(source.replace(&self.find, &self.replace))
+    }
+}
+
+/// Tests every mutant in a copy of the workspace.
 ///
 /// # Errors
 ///
-/// Fails if a mutant cannot be applied, does not compile or survives.
+/// Fails if the unchanged tests fail, or if a mutant cannot be applied, does not compile or survives.
 pub fn run() -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let list = fs::read_to_string(root.join(CRATE).join("tests/mutants.yaml"))?;
-    let mutants: Vec<Mutant> = serde_norway::from_str(&list)?;
+    let mutants = Mutant::all()?;
     let copy = tempfile::tempdir()?;
-    workspace_of_one(&root, copy.path())?;
-    let mut living = vec![];
+    copy_workspace(copy.path())?;
+    ensure!(
+        tests_pass(copy.path())?,
+        "the election tests fail without a mutation; run `cargo test -p backlot-election`"
+    );
+    let mut survivors = vec![];
     for mutant in &mutants {
-        let file = copy.path().join(CRATE).join("src").join(&mutant.file);
+        let file = mutant.path(copy.path());
         let source = fs::read_to_string(&file)?;
-        let places = source.matches(&mutant.find).count();
-        ensure!(
-            places == 1,
-            "{}: its text is {places} times in {}; correct tests/mutants.yaml",
-            mutant.name,
-            mutant.file
-        );
-        fs::write(&file, source.replace(&mutant.find, &mutant.replace))?;
-        let built = test(copy.path(), &["--no-run"])?;
-        let why = String::from_utf8_lossy(&built.stderr);
-        ensure!(
-            built.status.success(),
-            "{}: does not compile\n{why}",
-            mutant.name
-        );
-        let lives = test(copy.path(), &[])?.status.success();
-        println!(
-            "{} {}",
-            if lives { "SURVIVED" } else { "detected" },
-            mutant.name
-        );
-        fs::write(&file, source)?;
-        if lives {
-            living.push(mutant.name.as_str());
+        fs::write(&file, mutant.apply(&source)?)?;
+        if tests_pass(copy.path()).context(mutant.name.clone())? {
+            println!("SURVIVED {}", mutant.name);
+            survivors.push(mutant.name.as_str());
+        } else {
+            println!("detected {}", mutant.name);
         }
+        fs::write(&file, source)?;
     }
     ensure!(
-        living.is_empty(),
+        survivors.is_empty(),
         "surviving mutants: {}",
-        living.join("; ")
+        survivors.join("; ")
     );
     println!("all {} mutants were detected", mutants.len());
     Ok(())
 }
 
-/// Creates a workspace with only the election crate and the same dependency versions.
-fn workspace_of_one(root: &Path, copy: &Path) -> Result<()> {
-    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
-    let is_ours = |line: &&str| line.starts_with("backlot-") && line.contains("path = ");
-    let lines = manifest.lines().filter(|line| !is_ours(line));
-    let alone = |line: &str| match line.strip_prefix("members = ") {
-        Some(_) => format!("members = [\"{CRATE}\"]"),
-        None => line.to_owned(),
-    };
-    let lines = lines.map(alone);
-    fs::write(
-        copy.join("Cargo.toml"),
-        lines.collect::<Vec<_>>().join("\n"),
-    )?;
-    for file in ["Cargo.lock", "rust-toolchain.toml"] {
-        fs::copy(root.join(file), copy.join(file))?;
+/// Copies the checkout without its history and build output.
+fn copy_workspace(copy: &Path) -> Result<()> {
+    let mut cp = Command::new("cp");
+    cp.arg("-R");
+    for entry in fs::read_dir(checkout())? {
+        let entry = entry?;
+        if entry.file_name() != ".git" && entry.file_name() != "target" {
+            cp.arg(entry.path());
+        }
     }
-    fs::create_dir_all(copy.join("crates"))?;
-    let copied = Command::new("cp")
-        .arg("-r")
-        .args([root.join(CRATE), copy.join("crates")])
-        .status()?;
-    ensure!(copied.success(), "cannot copy {CRATE}");
-    Ok(())
+    capture(cp.arg(copy)).map(drop)
 }
 
-/// Runs the fast test targets and returns their output.
-fn test(copy: &Path, arguments: &[&str]) -> Result<Output> {
-    let tests = ["--lib", "--test", "rules", "--test", "simulation"];
-    let output = crate::cargo::cargo()
-        .args(["test", "--quiet"])
-        .args(tests)
-        .args(arguments)
-        .env(
-            "CARGO_TARGET_DIR",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../target/mutants"),
-        )
-        .current_dir(copy)
-        .output();
-    output.context("start cargo")
+/// Whether the fast tests pass. A compile error is an error, so that it does not count as detection.
+fn tests_pass(copy: &Path) -> Result<bool> {
+    capture(test_command(copy).arg("--no-run")).context("the tests do not compile")?;
+    let output = test_command(copy).output().context("cannot start cargo")?;
+    Ok(output.status.success())
+}
+
+fn test_command(copy: &Path) -> Command {
+    let mut cargo = crate::cargo::cargo();
+    cargo.args(["test", "--quiet", "--package", "backlot-election"]);
+    cargo.args(["--lib", "--test", "rules", "--test", "simulation"]);
+    cargo.env("CARGO_TARGET_DIR", checkout().join("target/mutants"));
+    cargo.current_dir(copy);
+    cargo
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_mutant_applies_to_the_current_source() {
+        for mutant in Mutant::all().unwrap() {
+            let source = fs::read_to_string(mutant.path(&checkout())).unwrap();
+            mutant.apply(&source).unwrap();
+        }
+    }
 }
