@@ -38,6 +38,7 @@ const NODE_NAMESPACE: &str = "/proc/self/ns/net";
 
 /// Aborts client connections to a former database leader.
 #[derive(Parser)]
+#[command(version)]
 struct Settings {
     /// Directory in which the container runtime mounts the pods' network namespaces.
     #[arg(long, env = "BACKLOT_NETNS_DIRECTORY", default_value = "/netns")]
@@ -176,4 +177,17 @@ fn sweep(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::Settings;
+
+    /// The image's portability checks start every binary with `--version`.
+    #[test]
+    fn the_version_can_be_printed() {
+        assert!(Settings::command().get_version().is_some());
+    }
 }
