@@ -152,9 +152,18 @@ const OTHER_JOBS: &[(&str, &str, &[&str])] = &[
         &["crates test .config dev/images"],
     ),
     (
+        "simulation/wrong-specs",
+        "BACKLOT_SWEEP=full cargo test --locked --profile simulation -p backlot-operator \
+         --test operator wrong_specs:: -- --nocapture",
+        &[
+            "crates/api crates/core crates/election crates/kubeio crates/member",
+            "crates/operator crates/standard test",
+        ],
+    ),
+    (
         "simulation/election-mutants",
         r#""$XTASK" mutants"#,
-        &["crates/election xtask/src/mutants.rs"],
+        &["crates/election test/testkit/src/fuzz.rs xtask/src/mutants.rs"],
     ),
     (
         "simulation/api-server",
