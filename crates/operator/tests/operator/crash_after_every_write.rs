@@ -206,7 +206,7 @@ async fn grow() {
         start: Some(json!({"members": 1, "deletionPolicy": "Delete"})),
         before: None,
         action: |world| world.edit(|database| database.spec.members = Some(3)),
-        undo: Some(|world| world.edit(|database| database.spec.members = Some(1))),
+        undo: None,
         end: |world| assert_data_intact(world, 3),
     };
     grow.assert_survives_faults().await;

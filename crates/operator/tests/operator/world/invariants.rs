@@ -276,14 +276,19 @@ fn check_claim_deletion(before: &Listing, after: &Listing, name: &str, members: 
         .find(|claim| claim.name_any() == name)
         .unwrap();
     let database = owner(before, claim);
+    assert!(
+        !before.pods.iter().any(|pod| pod.name_any() == name),
+        "claim {name} deleted before its pod was gone"
+    );
+    // ADR 83: a new member's claim that has no volume is recreated under either policy.
+    let is_unbound = claim.spec.as_ref().unwrap().volume_name.is_none();
+    if is_unbound && !members.joined(&uid_of(database)).contains(name) {
+        return;
+    }
     assert_eq!(
         database.spec.deletion_policy,
         DeletionPolicy::Delete,
         "claim {name} deleted against the policy"
-    );
-    assert!(
-        !before.pods.iter().any(|pod| pod.name_any() == name),
-        "claim {name} deleted before its pod was gone"
     );
     if is_deleting_with_volumes(database) {
         return;
