@@ -240,6 +240,21 @@ fn has_left(before: &Listing, after: &Listing, database: &Database, member: &str
     states.contains(&Some(MemberState::Left)) || states.last() == Some(&None)
 }
 
+/// Whether `member` has never had a volume. Its pod and claim may then be recreated under either
+/// deletion policy (ADR 83).
+fn awaits_first_volume(
+    before: &Listing,
+    database: &Database,
+    member: &str,
+    members: &FakeMembers,
+) -> bool {
+    let mut records = groups(database).iter().flat_map(|group| &group.members);
+    let claim = before.claims.iter().find(|it| it.name_any() == member);
+    records.any(|it| it.name == member && it.incarnation.is_none())
+        && !members.joined(&uid_of(database)).contains(member)
+        && claim.is_some_and(|it| it.spec.as_ref().unwrap().volume_name.is_none())
+}
+
 fn check_pod_deletion(before: &Listing, after: &Listing, name: &str, members: &FakeMembers) {
     let pod = before
         .pods
@@ -251,10 +266,12 @@ fn check_pod_deletion(before: &Listing, after: &Listing, name: &str, members: &F
         .status
         .as_ref()
         .and_then(|status| status.phase.as_deref());
+    let is_scheduled = pod.spec.as_ref().unwrap().node_name.is_some();
     if is_deleting_with_volumes(database)
         || is_superseded(database) && before.databases.iter().any(is_verified_staging)
         || is_verified_staging(database)
         || matches!(phase, Some("Failed" | "Succeeded"))
+        || !is_scheduled && awaits_first_volume(before, database, name, members)
     {
         return;
     }
@@ -280,9 +297,7 @@ fn check_claim_deletion(before: &Listing, after: &Listing, name: &str, members: 
         !before.pods.iter().any(|pod| pod.name_any() == name),
         "claim {name} deleted before its pod was gone"
     );
-    // ADR 83: a new member's claim that has no volume is recreated under either policy.
-    let is_unbound = claim.spec.as_ref().unwrap().volume_name.is_none();
-    if is_unbound && !members.joined(&uid_of(database)).contains(name) {
+    if awaits_first_volume(before, database, name, members) {
         return;
     }
     assert_eq!(
