@@ -119,6 +119,10 @@ fn run_job() -> Result<Outcome> {
 }
 
 fn main() -> ExitCode {
+    if std::env::args_os().any(|it| it == "--version") {
+        println!("backlot-mover {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
     tracing_subscriber::fmt()
         .json()
         // The image has no time zone data. jiff would warn about that with every timestamp.

@@ -1,8 +1,6 @@
 //! Checks that the operator image builds without this project's tooling, and for arm64.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -16,7 +14,6 @@ use super::{base, binaries, packages, process, source};
 
 const RUST_IMAGE: &str = "localhost/backlot/rust-stand-in";
 const PLAIN_IMAGE: &str = "localhost/backlot/operator-plain";
-const NOBODY: u32 = 65534;
 
 /// Replaces the official Rust image, so that the check needs no public registry. Its build context
 /// is the local toolchain.
@@ -82,7 +79,6 @@ fn build_rust_stand_in(store: &Store, engine: &Engine) -> Result<()> {
 pub fn check_arm64(store: &Store) -> Result<()> {
     packages::ensure(&[("qemu-aarch64", "qemu-user")])?;
     let output = tempfile::tempdir()?;
-    fs::set_permissions(&output, fs::Permissions::from_mode(0o755))?;
     let mut compile = Command::new(store.checkout().join("deploy/image/compile"));
     compile
         .current_dir(store.checkout())
@@ -91,10 +87,6 @@ pub fn check_arm64(store: &Store) -> Result<()> {
     for binary in source::find(store, "operator")?.binaries {
         // qemu is given no arm64 libraries, so only a static binary starts.
         let mut qemu = Command::new("qemu-aarch64");
-        if nix::unistd::geteuid().is_root() {
-            // As root, the mover would write its termination log to this machine's /dev.
-            qemu.uid(NOBODY).gid(NOBODY);
-        }
         check_starts(&binary, qemu.arg(output.path().join(&binary)))?;
     }
     Ok(())
@@ -109,7 +101,7 @@ fn check_starts(binary: &str, command: &mut Command) -> Result<()> {
         .with_context(|| format!("cannot start {binary}"))?;
     let printed = String::from_utf8_lossy(&output.stdout);
     ensure!(
-        matches!(output.status.code(), Some(0 | 1)) && printed.replace('_', "-").contains(binary),
+        output.status.success() && printed.starts_with(binary),
         "{binary} does not start: {output:?}"
     );
     println!("{binary} starts: {}", printed.trim());
