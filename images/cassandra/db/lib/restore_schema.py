@@ -45,10 +45,19 @@ def create_keyspace(name, keyspace):
         keyspaces.set_replication_factor(name, factor)
 
 
-def set_change_data_capture(name, keyspace, is_enabled):
-    """With this option, Cassandra would apply streamed SSTables row by row."""
+def disable_change_data_capture(name):
+    """With this option, Cassandra would apply streamed SSTables row by row.
+
+    The plan lists only the stored option. Without cdc_enabled, a member has it only in memory, from
+    where DESCRIBE copies it into a backup's statements (SchemaKeyspace.java)."""
+    for it in schema.describe(name):
+        if it.type == "table" and "cdc = true" in it.create_statement:
+            cql.run(f"ALTER TABLE {quote(name)}.{schema.force_quotes(it.name)} WITH cdc = false")
+
+
+def restore_change_data_capture(name, keyspace):
     for table in (it for it, options in keyspace["tables"].items() if options["cdc"]):
-        cql.run(f"ALTER TABLE {quote(name)}.{quote(table)} WITH cdc = {is_enabled}")
+        cql.run(f"ALTER TABLE {quote(name)}.{quote(table)} WITH cdc = true")
 
 
 def create_tables(plan):
@@ -57,13 +66,13 @@ def create_tables(plan):
         for described in keyspace["objects"]:
             if described["kind"] not in ("keyspace", *DERIVED_KINDS):
                 create_object(described)
-        set_change_data_capture(name, keyspace, False)
+        disable_change_data_capture(name)
 
 
 def create_indexes_and_views(plan, on_progress):
     """If they existed during the load, they would be built from every replica's copy of a row."""
     for name, keyspace in plan["keyspaces"].items():
-        set_change_data_capture(name, keyspace, True)
+        restore_change_data_capture(name, keyspace)
         for described in keyspace["objects"]:
             if described["kind"] in DERIVED_KINDS:
                 create_object(described)
