@@ -89,6 +89,12 @@ def run(statement, *values):
         return list(session().execute(statement, values))
 
 
+def setting(name):
+    """Returns the value of one of this member's settings, as text."""
+    [(value,)] = run("SELECT value FROM system_views.settings WHERE name = %s", name)
+    return value
+
+
 def check_syntax(statement):
     """Raises Malformed, without running the statement. Other rejections depend on the settings."""
     with translated_errors(), suppress(InvalidRequest, ConfigurationException):

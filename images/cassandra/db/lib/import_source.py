@@ -28,6 +28,8 @@ UNKNOWN_WRITE_TIME = 1  # any later write takes precedence
 # A copied cell expires slightly later, because a TTL counts from the time of the write.
 EXPIRY_SLACK_SECONDS = 60
 MAX_UNMATCHED_CELLS = 100_000
+# A source that schedules its own repairs adds this option to every table. Members reject it.
+AUTO_REPAIR = re.compile(r"\s+AND auto_repair = \{[^{}]*\}(?=;$)")
 
 
 class Blocked(Exception):
@@ -59,7 +61,7 @@ class Table(TableReader):
     def __init__(self, source, row):
         super().__init__(source.run, row.keyspace_name, row.table_name)
         self.keyspace, self.table, self.id = row.keyspace_name, row.table_name, row.id
-        self.default_ttl = row.default_time_to_live
+        self.default_ttl, self.has_cdc = row.default_time_to_live, row.cdc
         self.types = {it.column_name: it.type for it in self.columns}
         # Before Cassandra 5.0, CQL cannot read the write time and the TTL of these columns.
         pattern = "(frozen<)?(list|map|set)<" if source.version < (4, 1) else "(list|map|set)<"
@@ -172,7 +174,10 @@ class Source:
 
     def read_schema(self):
         statements = (f"DESCRIBE KEYSPACE {cql.quote(it)}" for it in self.select_keyspaces())
-        return [it for statement in statements for it in self.run(statement)]
+        rows = (it for statement in statements for it in self.run(statement))
+        return [
+            it._replace(create_statement=AUTO_REPAIR.sub("", it.create_statement)) for it in rows
+        ]
 
     def estimate_bytes(self):
         """Extrapolates the uncompressed size from one node's ranges. Returns 0 if it is unknown."""
@@ -207,7 +212,7 @@ class Source:
 
     def blockers(self):
         setting = "materialized_views_enabled"
-        [(has_views,)] = cql.run("SELECT value FROM system_views.settings WHERE name = %s", setting)
+        has_views = cql.setting(setting)
         for it in self.schema:
             name = f"{it.keyspace_name}.{it.name}"
             if re.search(r"^/\*|WITH COMPACT STORAGE", it.create_statement):
@@ -240,6 +245,9 @@ class Source:
         )
         if self.level != ConsistencyLevel.ALL:
             yield "Writes with a lower consistency than readConsistency may be lost. Repair first"
+        captured = [str(it) for it in self.tables if it.has_cdc]
+        if captured and cql.setting("cdc_enabled") != "true":
+            yield f"The option cdc has no effect, because cdc_enabled is off: {', '.join(captured)}"
         tables = self.run("SELECT keyspace_name, table_name FROM system_schema.tables")
         others = {it[0] for it in tables if it != (cql.KEYSPACE, "state")}
         code = [it for it in self.schema if it.type not in ("keyspace", *COPIED_KINDS)]

@@ -48,8 +48,8 @@ def check_files(plan, files):
             if not file or file["bytes"] != file["attributes"]["archiveBytes"]:
                 reject(f"file {name} of the backup is incomplete. Restore another backup", 20)
     names = (it["name"] for file in files for it in file["attributes"].get("sstables", []))
-    query = "SELECT value FROM system_views.settings WHERE name = 'storage_compatibility_mode'"
-    if any(it.startswith("oa") for it in names) and cql.run(query)[0].value == "CASSANDRA_4":
+    has_new_format = any(it.startswith("oa") for it in names)
+    if has_new_format and cql.setting("storage_compatibility_mode") == "CASSANDRA_4":
         reject("the backup's SSTables need storage_compatibility_mode: NONE in spec.config", 20)
 
 

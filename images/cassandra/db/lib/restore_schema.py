@@ -48,8 +48,8 @@ def create_keyspace(name, keyspace):
 def disable_change_data_capture(name):
     """With this option, Cassandra would apply streamed SSTables row by row.
 
-    The plan lists only the stored option. Without cdc_enabled, a member has it only in memory, from
-    where DESCRIBE copies it into a backup's statements (SchemaKeyspace.java)."""
+    The plan lists only the stored option. Without cdc_enabled, the member that ran the statement
+    keeps it only in memory (SchemaKeyspace.java), and DESCRIBE copies it into a backup."""
     for it in schema.describe(name):
         if it.type == "table" and "cdc = true" in it.create_statement:
             cql.run(f"ALTER TABLE {quote(name)}.{schema.force_quotes(it.name)} WITH cdc = false")
@@ -57,7 +57,10 @@ def disable_change_data_capture(name):
 
 def restore_change_data_capture(name, keyspace):
     for table in (it for it, options in keyspace["tables"].items() if options["cdc"]):
-        cql.run(f"ALTER TABLE {quote(name)}.{quote(table)} WITH cdc = true")
+        if cql.setting("cdc_enabled") == "true":
+            cql.run(f"ALTER TABLE {quote(name)}.{quote(table)} WITH cdc = true")
+        else:
+            cql.set_state("skipped", f"option cdc of table {name}.{table}", "cdc_enabled is off")
 
 
 def create_tables(plan):
