@@ -247,7 +247,7 @@ class Source:
             yield "Writes with a lower consistency than readConsistency may be lost. Repair first"
         captured = [str(it) for it in self.tables if it.has_cdc]
         if captured and cql.setting("cdc_enabled") != "true":
-            yield f"The option cdc has no effect, because cdc_enabled is off: {', '.join(captured)}"
+            yield f"The option cdc is removed, because cdc_enabled is off: {', '.join(captured)}"
         tables = self.run("SELECT keyspace_name, table_name FROM system_schema.tables")
         others = {it[0] for it in tables if it != (cql.KEYSPACE, "state")}
         code = [it for it in self.schema if it.type not in ("keyspace", *COPIED_KINDS)]

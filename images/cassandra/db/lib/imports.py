@@ -107,6 +107,9 @@ def create_schema(source):
                 f"{it.type} {it.keyspace_name}.{it.name} cannot be created. Alter it at the "
                 f"source, or enable its feature in spec.config: {error}"
             ) from None
+    if cql.setting("cdc_enabled") != "true":
+        for name in source.keyspaces:
+            schema.disable_change_data_capture(name)
     wait_for_all_members()
     write_state(created)
 

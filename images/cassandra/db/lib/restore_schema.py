@@ -13,6 +13,19 @@ from sdk import fail
 
 DERIVED_KINDS = ("index", "materialized_view")
 ALLOWED = re.compile(f"{schema.CREATES_OBJECT.pattern}|CREATE KEYSPACE |ALTER (TABLE|TYPE) ")
+MEMTABLE_NAME = re.compile(r"(?<=AND memtable = )'(?:[^']|'')*'(?=\s+AND crc_check_chance)")
+
+
+def run_with_any_memtable(statement, subject):
+    """Falls back to the default memtable, as Cassandra does for an existing table whose
+    configuration has been removed (MemtableParams.java)."""
+    try:
+        cql.run(statement)
+    except cql.Rejected as error:
+        if not str(error).startswith("Memtable configuration"):
+            raise
+        cql.run(MEMTABLE_NAME.sub("'default'", statement))
+        cql.set_state("skipped", f"option memtable of {subject}", error)
 
 
 def create_object(described):
@@ -21,7 +34,7 @@ def create_object(described):
         for statement in described["statements"]:
             if not ALLOWED.match(statement):
                 fail(20, "BackupCorrupt", f"the definition of {kind} {name} is not allowed")
-            cql.run(statement)
+            run_with_any_memtable(statement, f"{kind} {name}")
             report_progress()
     except cql.Rejected as error:
         if kind in ("keyspace", "type", "table") or isinstance(error, cql.Malformed):
@@ -45,16 +58,6 @@ def create_keyspace(name, keyspace):
         keyspaces.set_replication_factor(name, factor)
 
 
-def disable_change_data_capture(name):
-    """With this option, Cassandra would apply streamed SSTables row by row.
-
-    The plan lists only the stored option. Without cdc_enabled, the member that ran the statement
-    keeps it only in memory (SchemaKeyspace.java), and DESCRIBE copies it into a backup."""
-    for it in schema.describe(name):
-        if it.type == "table" and "cdc = true" in it.create_statement:
-            cql.run(f"ALTER TABLE {quote(name)}.{schema.force_quotes(it.name)} WITH cdc = false")
-
-
 def restore_change_data_capture(name, keyspace):
     for table in (it for it, options in keyspace["tables"].items() if options["cdc"]):
         if cql.setting("cdc_enabled") == "true":
@@ -69,7 +72,7 @@ def create_tables(plan):
         for described in keyspace["objects"]:
             if described["kind"] not in ("keyspace", *DERIVED_KINDS):
                 create_object(described)
-        disable_change_data_capture(name)
+        schema.disable_change_data_capture(name)
 
 
 def create_indexes_and_views(plan, on_progress):

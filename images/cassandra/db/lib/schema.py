@@ -61,6 +61,16 @@ def force_quotes(name):
     return re.sub(r"^\w+", lambda it: quote(it[0]), name)
 
 
+def disable_change_data_capture(keyspace):
+    """With the option cdc, a member applies streamed SSTables row by row, even without cdc_enabled.
+
+    Without that setting, the option is only in the memory of the member that ran the statement
+    (SchemaKeyspace.java), so DESCRIBE shows it, but system_schema.tables does not."""
+    for it in describe(keyspace):
+        if it.type == "table" and "cdc = true" in it.create_statement:
+            cql.run(f"ALTER TABLE {quote(keyspace)}.{force_quotes(it.name)} WITH cdc = false")
+
+
 def drop(described):
     for it in reversed(described):
         kind = it.type.replace("_", " ")
