@@ -32,8 +32,8 @@ pub struct Arguments {
     /// The point in time to restore, e.g. 2026-12-17T03:10:00Z. Defaults to the latest state.
     #[arg(long)]
     time: Option<Timestamp>,
-    /// Name of the DatabaseBackup to restore, without replaying the log.
-    #[arg(long, conflicts_with = "time")]
+    /// Name of the DatabaseBackup to restore. Its log is replayed only with --time.
+    #[arg(long)]
     backup: Option<String>,
     /// The name of the Database again, which confirms --in-place without a prompt.
     #[arg(long, value_name = "NAME", conflicts_with = "to")]
@@ -61,7 +61,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         None => None,
     };
     let point = match (&backup, arguments.time) {
-        (Some(backup), _) => RecoveryPoint::Backup(backup),
+        (Some(backup), time) => RecoveryPoint::Backup(backup, time),
         (None, Some(time)) => RecoveryPoint::Time(time),
         (None, None) => RecoveryPoint::Latest,
     };

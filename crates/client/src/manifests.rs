@@ -144,8 +144,9 @@ pub enum RecoveryPoint<'a> {
     Latest,
     /// A point in time. Without a log archive, the latest backup before it.
     Time(Timestamp),
-    /// One backup or volume snapshot, without log replay.
-    Backup(&'a DatabaseBackup),
+    /// One backup or volume snapshot, and its archived log up to a time if one is given. This also
+    /// reaches the data from before an in-place restore, which the Database's status does not cover.
+    Backup(&'a DatabaseBackup, Option<Timestamp>),
 }
 
 impl RecoveryPoint<'_> {
@@ -157,7 +158,13 @@ impl RecoveryPoint<'_> {
             Self::Latest => "the latest backup, without later writes".to_owned(),
             Self::Time(time) if has_log => format!("the state at {time:.0}"),
             Self::Time(time) => format!("the last backup before {time:.0}"),
-            Self::Backup(backup) => format!("the backup {}", backup.name_any()),
+            Self::Backup(backup, None) => format!("the backup {}", backup.name_any()),
+            Self::Backup(backup, Some(time)) => {
+                format!(
+                    "the backup {} and its log up to {time:.0}",
+                    backup.name_any()
+                )
+            }
         }
     }
 }
@@ -179,14 +186,23 @@ pub fn restore_from(
         ..RestoreFrom::default()
     };
     let store = match point {
-        RecoveryPoint::Backup(backup) => {
+        RecoveryPoint::Backup(backup, time) => {
             let status = backup.status.clone().unwrap_or_default();
-            if status.result.is_none() || backup.spec.database_name != name {
+            let Some(result) = status.result.filter(|_| backup.spec.database_name == name) else {
                 return Err(Error::Invalid(format!(
                     "DatabaseBackup {} is not a completed backup of Database {name}",
                     backup.name_any()
                 )));
+            };
+            let completed = result.completion_time.0;
+            if let Some(time) = time.filter(|it| *it < completed) {
+                return Err(Error::Invalid(format!(
+                    "DatabaseBackup {} completed at {completed:.0}, after {time:.0}. Select an \
+                     earlier backup or a later time",
+                    backup.name_any()
+                )));
             }
+            from.target_time = *time;
             if backup.spec.volume_snapshot_class_name.is_some() {
                 from.volume_snapshot_name = Some(backup.name_any());
             } else {
@@ -219,7 +235,7 @@ fn check_window(database: &Database, time: Option<Timestamp>, now: Timestamp) ->
         (None, _) => format!("Database {name} has no completed backup. Take a backup first"),
         (Some(earliest), Some(time)) if !(earliest.0..=latest).contains(&time) => format!(
             "{time:.0} is outside the recovery window of Database {name}. Choose a time from {:.0} \
-             to {latest:.0}, or select a backup",
+             to {latest:.0}. For another time, also select a backup that completed before it",
             earliest.0
         ),
         _ => return Ok(()),

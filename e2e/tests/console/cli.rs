@@ -5,9 +5,10 @@ use backlot_dev_cluster::process::run;
 use backlot_e2e::cluster::backlot;
 use backlot_e2e::database::Database;
 use backlot_e2e::refusal::fails_with;
+use jiff::Timestamp;
 
 use crate::journeys::RECORDS;
-use crate::team::Team;
+use crate::team::{Team, has_exactly};
 
 pub fn create(team: &Team) -> Result<()> {
     let (class, namespace) = (&team.class, &team.fixture.kubectl.namespace);
@@ -42,6 +43,7 @@ pub fn restore(team: &Team) -> Result<()> {
     let output = team.backlot("backup cart")?;
     let name = output.split(['/', ' ']).nth(1).unwrap_or_default();
     cart.write(RECORDS + 1, RECORDS + 1)?;
+    let after_last_write = Timestamp::now();
     let restore = |flags| team.backlot(&format!("restore cart --timeout 15m {flags}"));
     fails_with(
         restore("--to early --time 2020-01-01T00:00:00Z".to_owned()),
@@ -55,7 +57,20 @@ pub fn restore(team: &Team) -> Result<()> {
     restore(format!("--backup {name} --to cart-before"))?;
     team.verify_and_delete("cart-before", RECORDS)?;
     restore(format!("--backup {name} --in-place --confirm cart"))?;
-    team.verify_and_delete("cart", RECORDS)
+    let query = "jsonpath={.spec.backup.logArchive}";
+    if cart.kubectl.run(&["get", "db", "cart", "-o", query])? != "true" {
+        return team.verify_and_delete("cart", RECORDS);
+    }
+    has_exactly(&cart, RECORDS)?;
+    // The restore went too far back. The replaced cluster's backup and log allow a second attempt.
+    let in_place =
+        |time: Timestamp| format!("--backup {name} --time {time} --in-place --confirm cart");
+    fails_with(
+        restore(in_place(Timestamp::UNIX_EPOCH)),
+        "Select an earlier backup",
+    )?;
+    restore(in_place(after_last_write))?;
+    team.verify_and_delete("cart", RECORDS + 1)
 }
 
 pub fn report(team: &Team) -> Result<()> {

@@ -93,13 +93,13 @@ fn point_form(context: &Context, values: &FormValues) -> Result<Form, Failure> {
             "backup",
             "Backup",
             backups,
-            "Restores this backup without its log",
+            "Restores this backup. Its log is replayed only if you also enter a time",
         ),
     ];
     let initial = FormValues::default().with("time", values.given("time"));
     Ok(Form {
         introduction: Some(
-            html! { p { "Select a time or a backup. With neither, the latest state is restored." } },
+            html! { p { "Select a time, a backup or both. With neither, the latest state is restored." } },
         ),
         initial: initial.with("backup", values.given("backup")),
         ..Form::new("Recovery point", fields)
@@ -108,29 +108,26 @@ fn point_form(context: &Context, values: &FormValues) -> Result<Form, Failure> {
 
 /// Returns the selected source of the restore, and its description.
 fn source(context: &Context, values: &FormValues) -> Result<(RestoreFrom, String), Failure> {
-    let point = match (values.given("time"), values.given("backup")) {
-        (Some(_), Some(_)) => {
-            return Err(Failure::bad_request("Select a time or a backup, not both."));
-        }
-        (Some(text), None) => {
-            let time = text
-                .parse::<civil::DateTime>()
-                .and_then(|it| TimeZone::UTC.to_timestamp(it));
-            let invalid =
-                |_| Failure::bad_request(format!("Time: `{text}` is not a date and time"));
-            RecoveryPoint::Time(time.map_err(invalid)?)
-        }
-        (None, Some(name)) => {
+    let time = values.given("time").map(|it| parse_time(&it)).transpose()?;
+    let point = match (values.given("backup"), time) {
+        (Some(name), time) => {
             let backup = context.backups()?.iter().find(|it| it.name_any() == name);
             let missing =
                 || Failure::bad_request(format!("Backup: {name} does not exist any more"));
-            RecoveryPoint::Backup(backup.ok_or_else(missing)?)
+            RecoveryPoint::Backup(backup.ok_or_else(missing)?, time)
         }
+        (None, Some(time)) => RecoveryPoint::Time(time),
         (None, None) => RecoveryPoint::Latest,
     };
     let database = &context.loaded.database;
     let from = manifests::restore_from(database, &point, Timestamp::now())?;
     Ok((from, point.describe(database)))
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, Failure> {
+    text.parse::<civil::DateTime>()
+        .and_then(|it| TimeZone::UTC.to_timestamp(it))
+        .map_err(|_| Failure::bad_request(format!("Time: `{text}` is not a date and time")))
 }
 
 fn to_new_database(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
