@@ -11,7 +11,7 @@ use backlot_api::operation::{RecoverQuorum, Switchover};
 use backlot_standard::block_reason::BlockReason;
 use backlot_standard::manifest::Elections;
 use backlot_standard::request::{CallReason, MemberState};
-use backlot_standard::result::Role;
+use backlot_standard::result::{ClusterHealth, Role};
 use backlot_standard::verb::Verb;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Map, json};
@@ -48,6 +48,10 @@ pub(super) fn switch_over(
     if let (Some(from), Some(to)) = (&step.status.previous_leader, &step.status.target_leader) {
         // The target may have failed meanwhile. Unless the spec names one, any new leader will do.
         let is_done = leader == *to || (switchover.to.is_none() && leader != *from);
+        if is_done && !accepts_writes(group, &leader) {
+            let message = format!("{leader} is the new leader, but does not accept writes yet");
+            return Waits(Reason::SwitchingOver, message);
+        }
         if is_done {
             return Complete(format!("{leader} is the leader, replacing {from}"));
         }
@@ -94,6 +98,12 @@ pub(super) fn switch_over(
         }
         Err(progress) => progress,
     }
+}
+
+/// A new leader blocks writes until enough followers have connected to it.
+fn accepts_writes(group: &Group<'_>, leader: &str) -> bool {
+    let health = group.status(leader).and_then(|it| it.health.as_ref());
+    health.is_some_and(|it| it.ready && it.cluster != ClusterHealth::NoQuorum)
 }
 
 /// Reports that a requested leader change is postponed because of `loss`.

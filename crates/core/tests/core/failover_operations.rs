@@ -5,11 +5,12 @@ use backlot_api::DatabaseOperation;
 use backlot_core::lifecycle::validate;
 use backlot_core::model::snapshot::{Observed, Question, Snapshot};
 use backlot_core::operation::{self, Facts, Step};
-use backlot_standard::result::Disruption;
+use backlot_standard::result::{ClusterHealth, Disruption};
 use backlot_standard::status::Warning;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
 
+use crate::conditions::report;
 use crate::world::{Shape, World, from};
 
 fn operation(spec: &Value) -> DatabaseOperation {
@@ -25,7 +26,10 @@ fn operation(spec: &Value) -> DatabaseOperation {
 
 /// Reconciles the operation once and stores its status.
 fn step(world: &World, operation: &mut DatabaseOperation) -> Step {
-    let mut snapshot = world.snapshot();
+    step_with(world.snapshot(), operation)
+}
+
+fn step_with(mut snapshot: Snapshot, operation: &mut DatabaseOperation) -> Step {
     let desired = validate::routed(&snapshot).unwrap();
     let decide = |snapshot: &Snapshot, operation: &DatabaseOperation| {
         let database = Some((snapshot, Some(&desired)));
@@ -104,6 +108,11 @@ fn switchover_is_recorded_before_it_is_requested_and_runs_once() {
     assert_eq!(requests[0].subject.as_deref(), Some("orders-2"));
     world.hand_over("orders-2");
     world.step();
+    let mut without_followers = world.snapshot();
+    let health = &mut report(&mut without_followers, "orders-2").health;
+    health.as_mut().unwrap().cluster = ClusterHealth::NoQuorum;
+    assert_eq!(step_with(without_followers, &mut resource).requests, []);
+    assert!(!resource.is_over(), "the new leader accepts no writes yet");
     assert_eq!(step(&world, &mut resource).requests, []);
     assert_eq!(
         condition_text(&resource, "Complete"),
