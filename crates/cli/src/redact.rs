@@ -16,7 +16,7 @@ const SENSITIVE: &str = "pass(?:word|wd|phrase)|[._-]pass|pwd|requirepass|secret
                          (?:access|account|api|private|encryption)[._-]?key|masterauth|jaas[._-]config";
 /// Further words that mark an engine setting as a credential, wherever they are in its name.
 const SENSITIVE_SETTING: &str =
-    "pass|pwd|secret|token|credential|key(?:[._-]?v?[0-9]+|[._-]old)?$|salt|pepper";
+    "pass|pwd|secret|token|credential|key(?:[._-]?v?[0-9]+|[._-]old)?$|salt|pepper|webhook";
 /// All but the unreserved characters of RFC 3986, section 2.3.
 const URL_RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -49,7 +49,7 @@ impl Redactor {
         // Whether a backslash escapes a quote depends on the engine, so a match continues to the
         // next separator, and never past the end of its line.
         let quoted = [
-            r#"[eE]?'(?:[^'\\\n]|\\.|'')*'[^\s,;"]*"#,
+            r#"(?:[eE]|[uU]&)?'(?:[^'\\\n]|\\.|'')*'[^\s,;"]*"#,
             r"'[^']*'",
             r#"\\"[^"]*\\""#,
             r#""(?:[^"\\]|\\.)*""#,
@@ -156,22 +156,29 @@ fn sensitive_setting() -> Result<Regex, regex::Error> {
     Regex::new(&format!("(?i){SENSITIVE}|{SENSITIVE_SETTING}"))
 }
 
-/// Deployment tools copy whole manifests into annotations. The operator copies their annotations
-/// into [`labels::INHERITED`].
+/// Deployment tools copy whole manifests and command lines into annotations. The operator copies
+/// their annotations into [`labels::INHERITED`].
 fn is_foreign_annotation(key: &str) -> bool {
     let domain = key.split('/').next().unwrap_or_default();
     let is_known = domain.ends_with("backlot.dev") || domain.ends_with("kubernetes.io");
-    !is_known || domain.starts_with("kubectl.") || key == labels::INHERITED
+    let repeats_other_data = [labels::INHERITED, "kubernetes.io/change-cause"].contains(&key);
+    !is_known || domain.starts_with("kubectl.") || repeats_other_data
 }
 
-/// Returns the forms in which a log can contain `secret`: whole or by line, and quoted for SQL, for
-/// JSON or for a URL.
+fn url_password(url: &str) -> Option<&str> {
+    let (user_info, _) = url.split_once("://")?.1.rsplit_once('@')?;
+    Some(user_info.split_once(':')?.1)
+}
+
+/// Returns the forms in which a log can contain `secret`: whole, by line or as the password of its
+/// URL, and quoted for SQL, for JSON or for a URL.
 fn spellings(secret: &str) -> Vec<String> {
     let in_json = |text: &String| {
         let quoted = Value::from(text.as_str()).to_string();
         quoted[1..quoted.len() - 1].to_owned()
     };
     let parts = secret.lines().map(str::trim).chain([secret]);
+    let parts = parts.chain(url_password(secret));
     let mut all: Vec<_> = parts
         .flat_map(|it| [it.to_owned(), it.replace('\'', "''")])
         .collect();
@@ -219,6 +226,7 @@ mod tests {
             "canary-known",
             r#"a "q\ canary"#,
             "first line\nline canary",
+            "acme://app:canary-in-url@db/app",
             // These must not hide the keywords that the patterns need.
             "password",
             "PASSWORD",
@@ -239,6 +247,8 @@ mod tests {
             "PASSWORD\n'canary'",
             r"PASSWORD\t'canary'",
             "PASSWORD'canary'",
+            "PASSWORD U&'canary'",
+            "rejected canary-in-url",
             concat!(
                 r#"{"message":"ALTER ROLE x PASSWORD","a":1}"#,
                 "\n",
@@ -283,9 +293,9 @@ mod tests {
     fn credentials_are_removed_from_objects_but_references_are_kept() {
         let mut object = json!({
             "metadata": {"annotations": {"kubectl.kubernetes.io/last-applied-configuration": "canary", "kapp.k14s.io/original": "canary"}},
-            "pod": {"annotations": {labels::INHERITED: "canary"}},
+            "pod": {"annotations": {labels::INHERITED: "canary", "kubernetes.io/change-cause": "canary"}},
             "inheritedMetadata": {"serviceAnnotations": {"example.com/a": "canary"}, "volumeClaimAnnotations": {"a": "canary"}},
-            "config": {"ldap.bind_password": "canary", "conninfo": "user=a password=canary", "cache": "1Gi"},
+            "config": {"ldap.bind_password": "canary", "conninfo": "user=a password=canary", "app.webhook": "canary", "cache": "1Gi"},
             "components": [{"config": {"app.signing_key": "canary-key", "anon.salt": "canary", "app.key_v2": "canary"}}],
             "message": "parameter changed to canary-key",
             "env": [{"name": "API_TOKEN", "value": "canary"}],
