@@ -202,7 +202,7 @@ impl Creation {
         };
         let mut patch = values.patch(self.form()?.fields(), &FormValues::default())?;
         if let Some(preset) = preset {
-            spec_fields::sync_memory_request(&mut patch, &preset.resources);
+            spec_fields::sync_requests(&mut patch, &preset.resources);
         }
         let mut object =
             json!({"spec": manifests::new_spec(&self.class, preset, store, &self.stores)});

@@ -24,7 +24,7 @@ pub const EDIT: Change = Change {
     propose: |context, values| {
         let form = edit_form(context)?;
         let mut patch = values.patch(form.fields(), &form.initial)?;
-        spec_fields::sync_memory_request(&mut patch, &context.loaded.database.spec.resources);
+        spec_fields::sync_requests(&mut patch, &context.loaded.database.spec.resources);
         Ok(context.patch(patch))
     },
 };

@@ -74,6 +74,7 @@ pub const SWITCH_OVER: Change = Change {
     purpose: Purpose::Update,
     applies: |it| is_running(it) && !followers(it).is_empty(),
     form: |context, _| {
+        check_leader_can_change(context)?;
         let (followers, hint) = (
             followers(&context.loaded),
             "Default: the most up-to-date follower",
@@ -102,7 +103,7 @@ fn followers(loaded: &LoadedDatabase) -> Vec<String> {
         .collect()
 }
 
-fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
+fn check_leader_can_change(context: &Context) -> Result<(), Failure> {
     let loaded = &context.loaded;
     let has_elections = leader_group(loaded).is_some_and(|it| it.lease_milliseconds.is_some());
     if !has_elections && context.class()?.manifest.elections != Elections::Engine {
@@ -116,6 +117,11 @@ fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failu
              three members first.",
         ));
     }
+    Ok(())
+}
+
+fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
+    let loaded = &context.loaded;
     let (to, danger) = (values.given("to"), accepted_risk(context, values));
     let effect = format!(
         "Moves the leadership from {} to {}. Writes pause until the new leader is ready, and clients reconnect.",

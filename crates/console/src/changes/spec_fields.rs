@@ -1,14 +1,16 @@
 //! The form fields of a Database's spec. They are generated from the image manifest.
 
-use backlot_api::DatabaseClass;
 use backlot_api::database::Resources;
-use backlot_core::model::quantity::format_bytes;
+use backlot_api::{DatabaseClass, Scalar};
+use backlot_core::model::quantity::{format_bytes, millis};
 use backlot_standard::config::{Apply, Setting, SettingType};
 use backlot_standard::manifest::Manifest;
+use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::html::fields::{Field, FieldKind, plain};
 
+const CPU_LIMIT: &str = "/spec/resources/limits/cpu";
 const MEMORY_LIMIT: &str = "/spec/resources/limits/memory";
 
 pub fn version(class: &DatabaseClass) -> Field {
@@ -31,9 +33,26 @@ pub fn settings<'a>(manifest: &Manifest, set: impl Iterator<Item = &'a String>) 
         .collect()
 }
 
+/// Adjusts the requests in `patch` to its edited limits, because the form has no fields for them.
+pub fn sync_requests(patch: &mut Value, current: &Resources) {
+    sync_memory_request(patch, current);
+    lower_cpu_request(patch, current);
+}
+
+fn lower_cpu_request(patch: &mut Value, current: &Resources) {
+    let Some(limit) = patch.pointer(CPU_LIMIT).cloned() else {
+        return;
+    };
+    let limit_millis = Scalar::deserialize(&limit).ok().and_then(|it| millis(&it));
+    let request_millis = current.requests.cpu.as_ref().and_then(millis);
+    if limit_millis.is_some() && limit_millis < request_millis {
+        patch["spec"]["resources"]["requests"]["cpu"] = limit;
+    }
+}
+
 /// Moves or copies an edited memory limit in `patch` to the memory request, if the Database has a
 /// request. The limit is kept only if the Database already has one.
-pub fn sync_memory_request(patch: &mut Value, current: &Resources) {
+fn sync_memory_request(patch: &mut Value, current: &Resources) {
     if current.requests.memory.is_some()
         && let Some(limit) = patch.pointer_mut(MEMORY_LIMIT)
     {
@@ -72,7 +91,7 @@ pub fn sizes(manifest: &Manifest) -> Vec<Field> {
             &memory.unwrap_or_default(),
         ),
         Field::new(
-            "/spec/resources/limits/cpu",
+            CPU_LIMIT,
             "CPU",
             FieldKind::Quantity,
             "CPU limit per member, e.g. 500m",
@@ -119,6 +138,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_cpu_limit_lowers_only_a_request_that_exceeds_it() {
+        let current = serde_json::from_value(json!({"requests": {"cpu": "250m"}})).unwrap();
+        for (limit, expected) in [
+            (json!("100m"), Some("100m")),
+            (json!("1"), None),
+            (Value::Null, None),
+        ] {
+            let mut patch = json!({"spec": {"resources": {"limits": {"cpu": limit}}}});
+            sync_requests(&mut patch, &current);
+            assert_eq!(
+                patch["spec"]["resources"]["requests"]["cpu"].as_str(),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn a_memory_edit_updates_the_fields_that_are_set() {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use axum::Form;
+use axum::extract::rejection::FormRejection;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use http::HeaderMap;
 use maud::html;
 use serde::Deserialize;
 
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, MAX_TOKEN_BYTES};
 use crate::caller::Console;
 use crate::failure::Failure;
 use crate::html::fields::FormValues;
@@ -34,12 +35,19 @@ pub(crate) struct Credentials {
 
 pub(crate) async fn submit(
     State(console): State<Arc<Console>>,
-    Form(credentials): Form<Credentials>,
+    submitted: Result<Form<Credentials>, FormRejection>,
 ) -> Result<Response, Failure> {
     let Authenticator::Tokens(tokens) = &console.authenticator else {
         return Err(Failure::not_found());
     };
     let show_error = |it: Failure| (it.code, form(Some(&it.message))).into_response();
+    let credentials = match submitted {
+        Ok(Form(credentials)) => credentials,
+        Err(rejection) => {
+            let message = format!("Enter a token of less than {MAX_TOKEN_BYTES} characters.");
+            return Ok(show_error(Failure::new(rejection.status(), message)));
+        }
+    };
     Ok(tokens
         .sign_in(&credentials.token)
         .await

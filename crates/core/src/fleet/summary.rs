@@ -55,9 +55,12 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
     }
     let is_observed = status.observed_generation == database.metadata.generation;
     let summary = status.summary.as_deref().filter(|_| is_observed);
+    // A deletion raises the generation, and the operator may remove the Database without a new status.
+    let is_deleting = database.metadata.deletion_timestamp.is_some();
+    let summary = summary.or(is_deleting.then_some("the Database is being deleted"));
     let backup = status.backup.as_ref();
     entry.status = Some(FleetDatabaseStatus {
-        health: if is_observed {
+        health: if is_observed || is_deleting {
             health(database, status)
         } else {
             Health::Unknown

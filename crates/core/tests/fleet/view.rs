@@ -20,6 +20,10 @@ fn ready_requires_the_current_spec_to_be_applied() {
         (json!({}), Health::Ready),
         (json!({"metadata": {"generation": 2}}), Health::Unknown),
         (json!({"status": null}), Health::Unknown),
+        (
+            json!({"metadata": {"generation": 2, "deletionTimestamp": "2026-01-01T00:00:00Z"}}),
+            Health::Progressing,
+        ),
         (json!({"spec": {"paused": true}}), Health::Paused),
         (
             json!({"status": {"pendingPlan": {"hash": "", "changes": []}}}),

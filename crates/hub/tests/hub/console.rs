@@ -79,7 +79,9 @@ async fn large_tokens_are_rejected_before_their_validation() {
     let sign_in = |body| call(app.clone(), post("/sign-in", "same-origin"), body);
     let long = "a".repeat(20_000);
     let form = format!("token={long}");
-    assert_eq!(sign_in(&form).await.status(), 413);
+    let response = sign_in(&form).await;
+    assert_eq!(response.status(), 413);
+    assert!(response.body().contains("Enter a token of less than"));
     // Decoding turns each invalid byte into three.
     assert_eq!(sign_in("token=%FF").await.status(), 400);
     let response = call(app.clone(), as_user(&long, Request::get("/")), "").await;
@@ -354,6 +356,9 @@ async fn two_members_are_not_offered_a_switchover_that_needs_a_majority() {
         };
         let plan = send("restart", "&id=1").await.into_body();
         assert!(plan.contains(effect), "{plan}");
+        let path = "/databases/east/shop/orders/switch-over";
+        let form = call(app(&world), as_user("dba", Request::get(path)), "").await;
+        assert_eq!(form.body().contains("Scale to three members"), code == 400);
         let response = send("switch-over", "&id=2&apply=1").await;
         assert_eq!(response.status(), code, "{}", response.body());
     }
