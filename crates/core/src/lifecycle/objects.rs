@@ -417,7 +417,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         return;
     };
     // Deleting the pod would complete the deletion of a terminating claim.
-    let may_delete_pod = !group.is_volume_deleted(name);
+    let may_delete_pod = !group.is_volume_deleted(name) && !pods::awaits_restored_files(pod);
     if pod.metadata.deletion_timestamp.is_some() {
         let overdue = pods::stuck_terminating(pod, group.snapshot.now);
         plan.activities.push(overdue.unwrap_or_else(|| {

@@ -80,6 +80,25 @@ pub(crate) fn has_started(pod: &Pod) -> bool {
     })
 }
 
+/// Whether a file-system restore of Velero has yet to fill the pod's volumes. Velero adds an init
+/// container that waits for the files, and a replacement pod would start without them.
+pub(crate) fn awaits_restored_files(pod: &Pod) -> bool {
+    const VELERO_CONTAINER: &str = "restore-wait";
+    let mut containers = pod
+        .spec
+        .iter()
+        .flat_map(|it| it.init_containers.iter().flatten());
+    let statuses = pod
+        .status
+        .iter()
+        .flat_map(|it| it.init_container_statuses.iter().flatten());
+    let has_finished = statuses
+        .filter(|it| it.name == VELERO_CONTAINER)
+        .filter_map(|it| it.state.as_ref()?.terminated.as_ref())
+        .any(|it| it.exit_code == 0);
+    containers.any(|it| it.name == VELERO_CONTAINER) && !has_finished && !has_ended(pod)
+}
+
 /// Whether a pod is in a terminal phase, as after an eviction. Such a pod still reports its former
 /// IP address.
 pub(crate) fn has_ended(pod: &Pod) -> bool {

@@ -188,6 +188,30 @@ fn another_operator_image_replaces_only_pods_that_never_started() {
     only_a_pending_pod_is_replaced(snapshot);
 }
 
+#[test]
+fn an_outdated_pod_is_kept_until_velero_has_restored_its_files() {
+    let finished = json!({"terminated": {"exitCode": 0}});
+    for (state, is_replaced) in [
+        (None, false),
+        (Some(json!({"running": {}})), false),
+        (Some(finished), true),
+    ] {
+        let mut snapshot = World::ready(Shape::Quorum, json!({"members": 3})).snapshot();
+        snapshot.operator.agent_image = "registry.example/agent:2".into();
+        let restored = &mut snapshot.objects.pods[1];
+        let containers = &mut restored.spec.as_mut().unwrap().init_containers;
+        let velero = read(json!({"name": "restore-wait"}));
+        containers.get_or_insert_default().insert(0, velero);
+        let statuses = state.map(|it| json!([{"name": "restore-wait", "state": it}]));
+        restored.status = read(json!({"phase": "Pending", "initContainerStatuses": statuses}));
+        let name = restored.name_any();
+        snapshot.agents.remove(&name);
+        let validation = backlot_core::lifecycle::validate::validate(&snapshot);
+        let writes = backlot_core::database::reconcile::plan(&snapshot, &validation).writes;
+        assert_eq!(!writes.is_empty(), is_replaced, "{writes:?}");
+    }
+}
+
 fn only_a_pending_pod_is_replaced(mut snapshot: backlot_core::model::snapshot::Snapshot) {
     let pending = &mut snapshot.objects.pods[1];
     pending.status = read(json!({"phase": "Pending"}));

@@ -267,7 +267,16 @@ fn catch_up(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan, change: 
     if serves || !cluster::is_coming_up(group.snapshot, &group.desired.manifest, change) {
         remove_change(next, change);
     } else {
-        let message = format!("{name} has joined and is catching up on replication");
+        let message = if group
+            .snapshot
+            .objects
+            .pod(name)
+            .is_some_and(pods::has_started)
+        {
+            format!("{name} has joined and is catching up on replication")
+        } else {
+            format!("waiting for pod {name} to start")
+        };
         plan.activities.push(working(Reason::Joining, message));
     }
 }
