@@ -82,7 +82,7 @@ pub const SWITCH_OVER: Change = Change {
         let field = Field::new("to", "New leader", FieldKind::Choice(followers), hint);
         Ok(with_risks(context, Form::new("Switchover", vec![field])))
     },
-    propose: switch_over,
+    propose: |context, values| Ok(switch_over(context, values)),
 };
 
 fn leader_group(loaded: &LoadedDatabase) -> Option<&GroupStatus> {
@@ -120,7 +120,7 @@ fn check_leader_can_change(context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failure> {
+fn switch_over(context: &Context, values: &FormValues) -> Proposal {
     let loaded = &context.loaded;
     let (to, danger) = (values.given("to"), accepted_risk(context, values));
     let effect = format!(
@@ -129,10 +129,10 @@ fn switch_over(context: &Context, values: &FormValues) -> Result<Proposal, Failu
         to.as_deref().unwrap_or("the most up-to-date follower")
     );
     let spec = json!({"switchover": {"to": to, "acceptDataLoss": accept_data_loss(values)}});
-    Ok(context
+    context
         .request(OPERATION, "switchover", values, spec)
         .effect(effect)
-        .danger(danger))
+        .danger(danger)
 }
 
 /// Returns what the members report as the consequences of a disruption.
