@@ -20,9 +20,9 @@ use backlot_kubeio::cache::{
     Cache, FirstList, Grouping, Key, Rules, Storage, is_equal_ignoring_version,
 };
 use k8s_openapi::api::core::v1::{
-    ConfigMap, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStatus,
-    Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
-    PodCondition, PodSpec, PodStatus, Secret, Service,
+    ConfigMap, Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
+    ContainerStatus, Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim,
+    PersistentVolumeSpec, Pod, PodCondition, PodSpec, PodStatus, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -490,10 +490,19 @@ fn strip_pod(pod: &mut Pod) {
 }
 
 fn strip_pod_spec(pod: &mut Pod) {
+    let only_velero = |containers: Vec<Container>| {
+        let mut names = containers.into_iter().map(|it| it.name);
+        let name = names.find(|it| it == pods::VELERO_CONTAINER)?;
+        Some(vec![Container {
+            name,
+            ..Container::default()
+        }])
+    };
     pod.spec = pod.spec.take().map(|spec| PodSpec {
         scheduler_name: spec.scheduler_name.filter(|_| spec.node_name.is_none()),
         node_name: spec.node_name,
         image_pull_secrets: spec.image_pull_secrets,
+        init_containers: spec.init_containers.and_then(only_velero),
         ..PodSpec::default()
     });
 }
@@ -514,9 +523,10 @@ fn strip_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
     let state = |state: ContainerState| ContainerState {
         waiting: state.waiting,
         running: state.running.map(|_| ContainerStateRunning::default()),
-        terminated: state
-            .terminated
-            .map(|_| ContainerStateTerminated::default()),
+        terminated: state.terminated.map(|it| ContainerStateTerminated {
+            exit_code: it.exit_code,
+            ..ContainerStateTerminated::default()
+        }),
     };
     let slim = |container: ContainerStatus| ContainerStatus {
         name: container.name,
@@ -621,5 +631,20 @@ mod tests {
         let mut pod = serde_json::from_value(pod).unwrap();
         strip_pod(&mut pod);
         assert_eq!(pod.spec.unwrap().scheduler_name.unwrap(), "custom");
+    }
+
+    #[test]
+    fn a_cached_pod_still_shows_an_unfinished_velero_restore() {
+        for (exit_code, is_awaited) in [(None, true), (Some(1), true), (Some(0), false)] {
+            let name = pods::VELERO_CONTAINER;
+            let ended = exit_code.map(|it| serde_json::json!({"exitCode": it}));
+            let mut pod: Pod = serde_json::from_value(serde_json::json!({
+                "spec": {"initContainers": [{"name": name}, {"name": "agent"}]},
+                "status": {"initContainerStatuses": [{"name": name, "state": {"terminated": ended}}]},
+            }))
+            .unwrap();
+            strip_pod(&mut pod);
+            assert_eq!(pods::awaits_restored_files(&pod), is_awaited);
+        }
     }
 }
