@@ -417,7 +417,7 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
         return;
     };
     // Deleting the pod would complete the deletion of a terminating claim.
-    let may_delete_pod = !group.is_volume_deleted(name) && !pods::awaits_restored_files(pod);
+    let may_delete_pod = !group.is_volume_deleted(name);
     if pod.metadata.deletion_timestamp.is_some() {
         let overdue = pods::stuck_terminating(pod, group.snapshot.now);
         plan.activities.push(overdue.unwrap_or_else(|| {
@@ -431,6 +431,8 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
                  the Database under another name"
             ),
         ));
+    } else if pods::awaits_restored_files(pod) {
+        plan.activities.push(awaiting_files(group, pod));
     } else if pods::has_ended(pod) && may_delete_pod {
         plan.writes.push(Write::Delete {
             target: Target::of(Kind::Pod, pod),
@@ -470,6 +472,23 @@ fn pod(group: &Group<'_>, next: &GroupStatus, member: &MemberRecord, plan: &mut 
             ),
         ));
     }
+}
+
+/// Reports a pod that is kept because Velero has not restored its files yet.
+fn awaiting_files(group: &Group<'_>, pod: &Pod) -> Activity {
+    let name = pod.name_any();
+    let waiting = format!("pod {name} is waiting for Velero to restore its files");
+    let problem = pods::persistent_startup_problem(pod, group.snapshot.now)
+        .or_else(|| pods::has_ended(pod).then(|| "the pod has terminated".to_owned()));
+    let Some(problem) = problem else {
+        let message = format!("{waiting}. If this persists, check its PodVolumeRestores");
+        return working(Reason::Restoring, message);
+    };
+    let message = format!(
+        "{waiting}, but cannot run: {problem}. It is not replaced, because a new pod would start \
+         with incomplete data. Correct the cause, or repeat the restore"
+    );
+    stuck(Reason::PodNotStarting, message)
 }
 
 /// Whether a member's engine is stopped because of this pod's IP address (SPEC.md §5.1, `prepare`).

@@ -1,6 +1,7 @@
 //! The observed state of a Database and the basic types that all other modules use: names,
 //! quantities, schedules and conditions.
 
+pub mod cached_pod;
 pub mod names;
 pub mod platform;
 pub mod pods;

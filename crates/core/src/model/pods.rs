@@ -15,7 +15,7 @@ pub const ENGINE_CONTAINER: &str = "engine";
 /// Name of the main container of backup, restore and data masking pods.
 pub const MOVER_CONTAINER: &str = "mover";
 /// Name of the init container that Velero adds to a pod for a file-system restore.
-pub const VELERO_CONTAINER: &str = "restore-wait";
+pub(crate) const VELERO_CONTAINER: &str = "restore-wait";
 /// Number of a group's first pod revision. Also assumed for pods without a revision label.
 const FIRST_REVISION: u32 = 1;
 /// Revision label of a pod during an in-place resize. It never equals a desired revision.
@@ -84,7 +84,7 @@ pub(crate) fn has_started(pod: &Pod) -> bool {
 
 /// Whether a file-system restore of Velero has yet to fill the pod's volumes. Velero adds an init
 /// container that waits for the files, and a replacement pod would start without them.
-pub fn awaits_restored_files(pod: &Pod) -> bool {
+pub(crate) fn awaits_restored_files(pod: &Pod) -> bool {
     let mut containers = pod
         .spec
         .iter()
@@ -97,7 +97,7 @@ pub fn awaits_restored_files(pod: &Pod) -> bool {
         .filter(|it| it.name == VELERO_CONTAINER)
         .filter_map(|it| it.state.as_ref()?.terminated.as_ref())
         .any(|it| it.exit_code == 0);
-    containers.any(|it| it.name == VELERO_CONTAINER) && !has_finished && !has_ended(pod)
+    containers.any(|it| it.name == VELERO_CONTAINER) && !has_finished
 }
 
 /// Whether a pod is in a terminal phase, as after an eviction. Such a pod still reports its former

@@ -191,10 +191,12 @@ fn another_operator_image_replaces_only_pods_that_never_started() {
 #[test]
 fn an_outdated_pod_is_kept_until_velero_has_restored_its_files() {
     let finished = json!({"terminated": {"exitCode": 0}});
-    for (state, is_replaced) in [
-        (None, false),
-        (Some(json!({"running": {}})), false),
-        (Some(finished), true),
+    let killed = json!({"terminated": {"exitCode": 137}});
+    for (phase, state, is_replaced) in [
+        ("Pending", None, false),
+        ("Pending", Some(json!({"running": {}})), false),
+        ("Failed", Some(killed), false),
+        ("Pending", Some(finished), true),
     ] {
         let mut snapshot = World::ready(Shape::Quorum, json!({"members": 3})).snapshot();
         snapshot.operator.agent_image = "registry.example/agent:2".into();
@@ -203,12 +205,18 @@ fn an_outdated_pod_is_kept_until_velero_has_restored_its_files() {
         let velero = read(json!({"name": "restore-wait"}));
         containers.get_or_insert_default().insert(0, velero);
         let statuses = state.map(|it| json!([{"name": "restore-wait", "state": it}]));
-        restored.status = read(json!({"phase": "Pending", "initContainerStatuses": statuses}));
+        restored.status = read(json!({"phase": phase, "initContainerStatuses": statuses}));
+        backlot_core::model::cached_pod::strip(restored);
         let name = restored.name_any();
         snapshot.agents.remove(&name);
         let validation = backlot_core::lifecycle::validate::validate(&snapshot);
-        let writes = backlot_core::database::reconcile::plan(&snapshot, &validation).writes;
-        assert_eq!(!writes.is_empty(), is_replaced, "{writes:?}");
+        let plan = backlot_core::database::reconcile::plan(&snapshot, &validation);
+        assert_eq!(!plan.writes.is_empty(), is_replaced, "{:?}", plan.writes);
+        let names_velero = plan
+            .activities
+            .iter()
+            .any(|it| it.message.contains("Velero"));
+        assert_eq!(names_velero, !is_replaced, "{:?}", plan.activities);
     }
 }
 

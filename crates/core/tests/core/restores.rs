@@ -254,7 +254,7 @@ fn a_failed_restore_is_retried_in_a_pod_with_the_new_memory() {
         drop(fixture.world.step());
     }
     assert!(matches!(fixture.task(), Some(Task::Restore(..))));
-    let pod = json!(fixture.snapshot().objects.pod("orders-0"));
+    let pod = json!(fixture.world.objects.pod("orders-0"));
     assert_eq!(
         pod["spec"]["containers"][0]["resources"]["limits"]["memory"],
         (7_u64 << 30).to_string()

@@ -360,7 +360,7 @@ fn only_the_bootstrap_member_is_restored_from_a_compatible_snapshot() {
         1
     );
     assert_eq!(
-        json!(objects.pods)
+        json!(copy.world.objects.pods)
             .to_string()
             .matches("FROM_SNAPSHOT")
             .count(),

@@ -13,16 +13,15 @@ use backlot_api::{
 use backlot_core::health::{Conditions as _, is_rejection};
 use backlot_core::model::snapshot::{belongs_to, label};
 use backlot_core::model::sources::{self, Source, Sources};
-use backlot_core::model::{names, platform, pods};
+use backlot_core::model::{cached_pod, names, platform};
 use backlot_core::records::{origin, staging};
 use backlot_core::{accounts, class};
 use backlot_kubeio::cache::{
     Cache, FirstList, Grouping, Key, Rules, Storage, is_equal_ignoring_version,
 };
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
-    ContainerStatus, Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim,
-    PersistentVolumeSpec, Pod, PodCondition, PodSpec, PodStatus, Secret, Service,
+    ConfigMap, Namespace, ObjectReference, PersistentVolume, PersistentVolumeClaim,
+    PersistentVolumeSpec, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -164,7 +163,7 @@ impl Default for Caches {
                 ..Rules::new(Grouping::Own).with_strip(keep_own_annotations)
             }),
             namespaces: Cache::new(Rules::new(Grouping::Own).with_strip(keep_own_annotations)),
-            movers: Cache::new(Rules::new(Grouping::Own).with_strip(strip_pod_spec)),
+            movers: Cache::new(Rules::new(Grouping::Own).with_strip(cached_pod::strip_spec)),
         }
     }
 }
@@ -469,72 +468,9 @@ fn is_equal_ignoring_probe_details(before: &BackupStore, after: &BackupStore) ->
     is_equal_ignoring_version(&before, after)
 }
 
-/// When caching, keeps a pod's labels, node, phase, addresses, readiness, scheduling state and
-/// container states. Changes to other fields would trigger needless reconciles.
 fn strip_pod(pod: &mut Pod) {
     keep_own_annotations(pod);
-    if pods::revision(pod) == pods::BETWEEN_REVISIONS {
-        // During an in-place resize, planning also reads the pod's resources.
-        return;
-    }
-    strip_pod_spec(pod);
-    pod.status = pod.status.take().map(|status| PodStatus {
-        phase: status.phase,
-        pod_ip: status.pod_ip,
-        pod_ips: status.pod_ips.filter(|all| all.len() > 1),
-        conditions: status.conditions.map(strip_conditions),
-        container_statuses: status.container_statuses.map(strip_containers),
-        init_container_statuses: status.init_container_statuses.map(strip_containers),
-        ..PodStatus::default()
-    });
-}
-
-fn strip_pod_spec(pod: &mut Pod) {
-    let only_velero = |containers: Vec<Container>| {
-        let mut names = containers.into_iter().map(|it| it.name);
-        let name = names.find(|it| it == pods::VELERO_CONTAINER)?;
-        Some(vec![Container {
-            name,
-            ..Container::default()
-        }])
-    };
-    pod.spec = pod.spec.take().map(|spec| PodSpec {
-        scheduler_name: spec.scheduler_name.filter(|_| spec.node_name.is_none()),
-        node_name: spec.node_name,
-        image_pull_secrets: spec.image_pull_secrets,
-        init_containers: spec.init_containers.and_then(only_velero),
-        ..PodSpec::default()
-    });
-}
-
-fn strip_conditions(conditions: Vec<PodCondition>) -> Vec<PodCondition> {
-    let is_read = |condition: &PodCondition| ["Ready", "PodScheduled"].contains(&&*condition.type_);
-    let slim = |condition: PodCondition| PodCondition {
-        type_: condition.type_,
-        status: condition.status,
-        reason: condition.reason,
-        message: condition.message,
-        ..PodCondition::default()
-    };
-    conditions.into_iter().filter(is_read).map(slim).collect()
-}
-
-fn strip_containers(containers: Vec<ContainerStatus>) -> Vec<ContainerStatus> {
-    let state = |state: ContainerState| ContainerState {
-        waiting: state.waiting,
-        running: state.running.map(|_| ContainerStateRunning::default()),
-        terminated: state.terminated.map(|it| ContainerStateTerminated {
-            exit_code: it.exit_code,
-            ..ContainerStateTerminated::default()
-        }),
-    };
-    let slim = |container: ContainerStatus| ContainerStatus {
-        name: container.name,
-        restart_count: container.restart_count,
-        state: container.state.map(state),
-        ..ContainerStatus::default()
-    };
-    containers.into_iter().map(slim).collect()
+    cached_pod::strip(pod);
 }
 
 /// When caching, keeps a volume's reclaim policy, claim UID and Backlot metadata, except the
@@ -619,32 +555,4 @@ fn strip_foreign_slice(slice: &mut EndpointSlice) {
 fn strip_budget(budget: &mut PodDisruptionBudget) {
     keep_own_annotations(budget);
     budget.status = None;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pending_pod_keeps_its_scheduler() {
-        let pod = serde_json::json!({"spec": {"containers": [], "schedulerName": "custom"}});
-        let mut pod = serde_json::from_value(pod).unwrap();
-        strip_pod(&mut pod);
-        assert_eq!(pod.spec.unwrap().scheduler_name.unwrap(), "custom");
-    }
-
-    #[test]
-    fn a_cached_pod_still_shows_an_unfinished_velero_restore() {
-        for (exit_code, is_awaited) in [(None, true), (Some(1), true), (Some(0), false)] {
-            let name = pods::VELERO_CONTAINER;
-            let ended = exit_code.map(|it| serde_json::json!({"exitCode": it}));
-            let mut pod: Pod = serde_json::from_value(serde_json::json!({
-                "spec": {"initContainers": [{"name": name}, {"name": "agent"}]},
-                "status": {"initContainerStatuses": [{"name": name, "state": {"terminated": ended}}]},
-            }))
-            .unwrap();
-            strip_pod(&mut pod);
-            assert_eq!(pods::awaits_restored_files(&pod), is_awaited);
-        }
-    }
 }

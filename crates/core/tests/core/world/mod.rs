@@ -247,6 +247,9 @@ impl World {
             (name, observed)
         });
         let mut objects = self.objects.clone();
+        for pod in &mut objects.pods {
+            backlot_core::model::cached_pod::strip(pod);
+        }
         objects
             .claims
             .retain(|claim| !self.hidden.contains(&claim.name_any()));
