@@ -97,7 +97,8 @@ pub(crate) fn awaits_restored_files(pod: &Pod) -> bool {
         .filter(|it| it.name == VELERO_CONTAINER)
         .filter_map(|it| it.state.as_ref()?.terminated.as_ref())
         .any(|it| it.exit_code == 0);
-    containers.any(|it| it.name == VELERO_CONTAINER) && !has_finished
+    // The pod keeps that container, and its status can be lost after the engine has run.
+    containers.any(|it| it.name == VELERO_CONTAINER) && !has_finished && !has_started(pod)
 }
 
 /// Whether a pod is in a terminal phase, as after an eviction. Such a pod still reports its former

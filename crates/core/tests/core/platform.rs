@@ -220,6 +220,28 @@ fn an_outdated_pod_is_kept_until_velero_has_restored_its_files() {
     }
 }
 
+#[test]
+fn a_restored_pod_that_has_run_is_replaced_after_an_eviction() {
+    let mut snapshot = World::ready(Shape::Quorum, json!({"members": 3})).snapshot();
+    let evicted = &mut snapshot.objects.pods[1];
+    evicted.spec.as_mut().unwrap().init_containers = read(json!([{"name": "restore-wait"}]));
+    // The kubelet no longer knows that the init container succeeded.
+    let killed = |name| json!([{"name": name, "state": {"terminated": {"exitCode": 137}}}]);
+    evicted.status = read(json!({
+        "phase": "Failed",
+        "initContainerStatuses": killed("restore-wait"),
+        "containerStatuses": killed("engine"),
+    }));
+    let name = evicted.name_any();
+    snapshot.agents.remove(&name);
+    let validation = backlot_core::lifecycle::validate::validate(&snapshot);
+    let writes = backlot_core::database::reconcile::plan(&snapshot, &validation).writes;
+    assert!(
+        matches!(&writes[..], [backlot_core::planning::plan::Write::Delete { target, .. }] if target.name == name),
+        "{writes:?}"
+    );
+}
+
 fn only_a_pending_pod_is_replaced(mut snapshot: backlot_core::model::snapshot::Snapshot) {
     let pending = &mut snapshot.objects.pods[1];
     pending.status = read(json!({"phase": "Pending"}));
