@@ -42,7 +42,12 @@ impl Redactor {
     ///
     /// Fails if a built-in pattern is invalid.
     pub fn new(known: &[String]) -> Result<Self, regex::Error> {
-        let mut known: Vec<_> = known.iter().flat_map(|it| spellings(it)).collect();
+        let sensitive_setting = sensitive_setting()?;
+        let embedded = known
+            .iter()
+            .flat_map(|it| credentials_in_json(it, &sensitive_setting));
+        let secrets = known.iter().cloned().chain(embedded);
+        let mut known: Vec<_> = secrets.flat_map(|it| spellings(&it)).collect();
         known.retain(|it| it.len() >= MIN_SECRET_LENGTH);
         known.sort();
         known.dedup();
@@ -56,17 +61,21 @@ impl Redactor {
             r"\$\w*\$.*?\$\w*\$",
         ]
         .join("|");
+        // SQL allows comments wherever it allows white space.
+        let space = r"\s|\\[nrt]|/\*.*?\*/|--.*?(?:\n|\\n)";
         let patterns = [
             r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----).*?(?:-----END [A-Z ]*-----|$)".to_owned(),
             r#"(://[^\s/:@"]*:)[^\s"]+(?<end>@)"#.to_owned(),
             r"(?i)(authorization\W{1,5}(?:basic|bearer) )[\w+/=.~-]+".to_owned(),
             format!(r#"(?i)((?:{SENSITIVE})\\?["']? *[=:] *)(?:{quoted}|[^\s"]+)"#),
             format!(
-                r"(?i)((?:password|identified(?: with \S+)? (?:by|as))(?:\s|\\[nrt])+)(?:{quoted})"
+                r"(?i)((?:password|identified(?: with \S+)? (?:by|as))(?:{space})+)(?:{quoted})"
             ),
             r"(?i)(\bpassword)'(?:[^'\n]|'')*'".to_owned(),
             // The agent logs each line of a statement as its own record.
-            format!(r#"(?i)(password *"[^\n]*\n[^\n]*?"message":"(?: |\\t)*)(?:{quoted})"#),
+            format!(
+                r#"(?i)(password(?: |/\*.*?\*/|--.*?)*"[^\n]*\n[^\n]*?"message":"(?: |\\t)*)(?:{quoted})"#
+            ),
             // This also covers the earlier values of a setting.
             format!(
                 r#"(?i)((?:{SENSITIVE}|key|pass|pepper|salt)[\w.-]*\\?["']? (?:changed|set) to )(?:{quoted})"#
@@ -76,7 +85,7 @@ impl Redactor {
         Ok(Self {
             known,
             sensitive_key: Regex::new(&format!("(?i)(?:{SENSITIVE})$"))?,
-            sensitive_setting: sensitive_setting()?,
+            sensitive_setting,
             patterns: patterns
                 .iter()
                 .map(|it| Regex::new(it))
@@ -170,6 +179,24 @@ fn url_password(url: &str) -> Option<&str> {
     Some(user_info.split_once(':')?.1)
 }
 
+/// Returns the credentials inside a secret value that is a JSON document, as external secret
+/// managers write them: the strings whose key matches `sensitive_key`, and the passwords of URLs.
+fn credentials_in_json(secret: &str, sensitive_key: &Regex) -> Vec<String> {
+    let document: Value = serde_json::from_str(secret).unwrap_or_default();
+    let (mut found, mut pending) = (vec![], vec![&document]);
+    while let Some(value) = pending.pop() {
+        let fields = value.as_object().into_iter().flatten();
+        let sensitive = fields
+            .clone()
+            .filter(|(key, _)| sensitive_key.is_match(key));
+        found.extend(sensitive.filter_map(|(_, it)| it.as_str()));
+        found.extend(value.as_str().and_then(url_password));
+        pending.extend(value.as_array().into_iter().flatten());
+        pending.extend(fields.map(|(_, it)| it));
+    }
+    found.into_iter().map(str::to_owned).collect()
+}
+
 /// Returns the forms in which a log can contain `secret`: whole, by line or as the password of its
 /// URL, and quoted for SQL, for JSON or for a URL.
 fn spellings(secret: &str) -> Vec<String> {
@@ -227,6 +254,7 @@ mod tests {
             r#"a "q\ canary"#,
             "first line\nline canary",
             "acme://app:canary-in-url@db/app",
+            r#"{"users": [{"password": "canary-in-json", "dsn": "a://b:canary-in-dsn@db"}], "x": "@"}"#,
             // These must not hide the keywords that the patterns need.
             "password",
             "PASSWORD",
@@ -249,6 +277,17 @@ mod tests {
             "PASSWORD'canary'",
             "PASSWORD U&'canary'",
             "rejected canary-in-url",
+            "rejected canary-in-json",
+            "rejected canary-in-dsn",
+            "PASSWORD /* rotated */ 'canary'",
+            "PASSWORD/**/'canary'",
+            "PASSWORD -- rotated\n'canary'",
+            r"IDENTIFIED BY -- rotated\n 'canary'",
+            concat!(
+                r#"{"message":"ALTER ROLE x PASSWORD -- rotated","a":1}"#,
+                "\n",
+                r#"{"message":"\t'canary';"}"#
+            ),
             concat!(
                 r#"{"message":"ALTER ROLE x PASSWORD","a":1}"#,
                 "\n",
