@@ -164,25 +164,23 @@ fn lose_leader(database: &Database) -> Result<()> {
 /// Simulates the loss of the last member's machine and disk.
 fn lose_volume(database: &Database) -> Result<()> {
     let profile = &database.profile;
+    if profile.lost_needs_a_person {
+        let rebuild = |victim: &str| {
+            database.order("rebuild", &json!({"rebuild": {"member": victim}}))?;
+            (database.kubectl).wait_complete("databaseoperation", "rebuild", LIMIT)?;
+            database.wait_ready(profile.grown)
+        };
+        let scale_down = |_: &str| {
+            database.edit(&json!({"members": profile.members}))?;
+            database.wait_ready(profile.members)
+        };
+        lose_volume_and_repair(database, rebuild)?;
+        return lose_volume_and_repair(database, scale_down);
+    }
     let victim = last(database)?;
     let before = volumes_on_record(database)?;
     let lost = before.get(&victim).context("no volume")?;
-    let claims = database.lose_volume(&victim)?;
-    if profile.lost_needs_a_person {
-        wait_for("the reason VolumeLost", LIMIT, || {
-            let degraded = database.condition("Degraded")?;
-            let condition = degraded.filter(|(_, reason, _)| reason == "VolumeLost");
-            Ok(condition.map(drop))
-        })?;
-        for claim in &claims {
-            let is_empty_one = database.kubectl.get("pvc", claim)?.is_some();
-            ensure!(!is_empty_one, "{victim} got an empty volume");
-        }
-        database.edit(&json!({"members": profile.members}))?;
-        database.wait_ready(profile.members)?;
-        ensure!(!database.members()?.contains(&victim), "{victim} is there");
-        return database.verify(1, 110);
-    }
+    database.lose_volume(&victim)?;
     wait_for("another volume in its place", LIMIT, || {
         let known = volumes_on_record(database)?;
         let is_there = known.values().any(|volume| volume == lost);
@@ -190,6 +188,31 @@ fn lose_volume(database: &Database) -> Result<()> {
         Ok(is_replaced.then_some(()))
     })?;
     database.wait_ready(profile.grown)?;
+    database.verify(1, 110)
+}
+
+/// Loses a volume that the operator must not replace automatically, and calls `repair` with the
+/// name of its member.
+fn lose_volume_and_repair(database: &Database, repair: impl Fn(&str) -> Result<()>) -> Result<()> {
+    let victim = last(database)?;
+    let lost = volumes_on_record(database)?.remove(&victim);
+    let lost = lost.context("no volume")?;
+    let claims = database.lose_volume(&victim)?;
+    wait_for("the reason VolumeLost", LIMIT, || {
+        let degraded = database.condition("Degraded")?;
+        let condition = degraded.filter(|(_, reason, _)| reason == "VolumeLost");
+        Ok(condition.map(drop))
+    })?;
+    for claim in &claims {
+        let is_empty_one = database.kubectl.get("pvc", claim)?.is_some();
+        ensure!(!is_empty_one, "{victim} got an empty volume");
+    }
+    repair(&victim)?;
+    let is_recorded = volumes_on_record(database)?.values().any(|it| *it == lost);
+    ensure!(
+        !is_recorded,
+        "the lost volume of {victim} is still recorded"
+    );
     database.verify(1, 110)
 }
 

@@ -38,12 +38,16 @@ fn joined_volume_is_not_replaced_by_an_empty_one() {
             world.remove_claim(&new);
             steps(&mut world, 60);
             assert!(world.objects.claim(&new).is_none(), "{shape:?} {silent}");
-            let degraded = world.condition("Degraded");
-            assert!(degraded.starts_with("True VolumeLost"), "{degraded}");
-            // Follow the advice in the message: scale down, then up again.
-            world.edit(json!({"members": before}));
-            steps(&mut world, 40);
-            world.edit(json!({"members": after}));
+            if shape == Shape::Agent {
+                let degraded = world.condition("Degraded");
+                assert!(degraded.starts_with("True VolumeLost"), "{degraded}");
+                world.edit(json!({"members": before}));
+                steps(&mut world, 40);
+                world.edit(json!({"members": after}));
+            } else {
+                // The joined members are a quorum, so it is replaced under another name.
+                assert!(!world.engine.members.contains(&new), "{silent}");
+            }
             steps(&mut world, 80);
             let ready = world.condition("Ready");
             assert!(ready.starts_with("True"), "{shape:?} {silent}: {ready}");

@@ -90,6 +90,69 @@ fn member_is_replaced_if_its_node_and_volume_are_permanently_lost() {
     }
 }
 
+/// Some engines admit no member while another is down, so neither change may wait for the other.
+#[test]
+fn a_pending_scale_up_does_not_block_the_replacement_of_a_lost_member() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world
+        .unschedulable
+        .extend(["orders-3".into(), "orders-4".into()]);
+    world.edit(json!({"members": 5}));
+    (0..10).for_each(|_| drop(world.step()));
+    world.remove_pod("orders-2");
+    world.remove_claim("orders-2");
+    world.until("the lost member has left the engine", |world| {
+        !world.engine.members.contains("orders-2")
+    });
+    world.unschedulable.clear();
+    world.settle();
+    assert_eq!(world.engine.members.len(), 5);
+}
+
+#[test]
+fn pending_members_do_not_count_as_copies_of_lost_data() {
+    let mut world = World::ready(Shape::Quorum, json!({"members": 3}));
+    world
+        .unschedulable
+        .extend(["orders-3".into(), "orders-4".into()]);
+    world.edit(json!({"members": 5}));
+    (0..10).for_each(|_| drop(world.step()));
+    for lost in ["orders-1", "orders-2"] {
+        world.remove_pod(lost);
+        world.remove_claim(lost);
+    }
+    (0..60).for_each(|_| drop(world.step()));
+    let records = world.records();
+    assert!(
+        records.starts_with("0:joined 1:joined 2:joined"),
+        "{records}"
+    );
+}
+
+/// Scaling down is no remedy for an engine that needs an odd number of members.
+#[test]
+fn the_remedy_for_a_lost_follower_is_a_rebuild() {
+    for (shape, lost) in [
+        (Shape::Agent, "orders-1"),
+        (Shape::Leaderless, "orders-1"),
+        (Shape::Leaderless, "orders-2"),
+    ] {
+        let mut world = World::ready(shape, json!({"members": 3}));
+        world.remove_pod(lost);
+        world.remove_claim(lost);
+        world.settle_with_obstacles();
+        let degraded = world.condition("Degraded");
+        let remedy = format!("kubectl backlot rebuild orders {lost} -n ");
+        assert!(degraded.contains(&remedy), "{degraded}");
+        let mut rebuild = world.new_operation(json!({"rebuild": {"member": lost}}));
+        let outcome = world.run_to_completion(&mut rebuild);
+        assert!(outcome.starts_with("True Complete"), "{shape:?}: {outcome}");
+        world.settle();
+        assert!(world.condition("Ready").starts_with("True"), "{shape:?}");
+        assert_eq!(world.members().len(), 3);
+    }
+}
+
 #[test]
 fn no_member_is_replaced_if_two_of_three_nodes_are_lost() {
     for shape in SHAPES {

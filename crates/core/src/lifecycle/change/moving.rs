@@ -181,16 +181,11 @@ fn unhealthy_removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Option
     if group.is_leader(&member.name) {
         return Some("the member is the leader and may have unreplicated writes".to_owned());
     }
-    if image.has(Verb::Rebalance) && !image.has(Verb::Forget) && !group.is_running(&member.name) {
+    let has_data_to_hand_over = image.has(Verb::Rebalance) && !group.has_lost_volume(member);
+    if has_data_to_hand_over && !image.has(Verb::Forget) && !group.is_running(&member.name) {
         return Some("the member must be running to hand over its data".to_owned());
     }
-    let mut joins = group
-        .changes(ChangeKind::Join)
-        .filter(|it| it.member != member.name && it.executor.is_some());
-    let join = joins
-        .next()
-        .map(|it| format!("{} must finish joining the cluster first", it.member));
-    join.or_else(|| removal::removal_blocker(group, member))
+    removal::join_blocker(group, member).or_else(|| removal::removal_blocker(group, member))
 }
 
 /// Continues moving a member to new volumes, or starts the next move. Returns `Busy` while any

@@ -126,6 +126,16 @@ pub(super) fn removal_blocker(group: &Group<'_>, member: &MemberRecord) -> Optio
     first_reason_to_stay(group, std::slice::from_ref(member)).map(|(_, why)| why)
 }
 
+/// Returns the reason why removing `member` must wait, if another member's join is under way.
+pub(super) fn join_blocker(group: &Group<'_>, member: &MemberRecord) -> Option<String> {
+    let mut joins = group.changes(ChangeKind::Join);
+    let join = joins.find(|it| it.member != member.name && it.executor.is_some())?;
+    Some(format!(
+        "{} must finish joining the cluster first",
+        join.member
+    ))
+}
+
 /// Returns the first joined member that cannot be removed, and the reason. The other members must
 /// be healthy, and the member must be able to hand over its data.
 fn first_reason_to_stay(

@@ -36,7 +36,8 @@ pub(super) fn replace(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan
                 .map(|why| why.to_string())
         });
         if let Some(why) = obstacle {
-            plan.activities.push(loss.manual_intervention(name, &why));
+            plan.activities
+                .push(loss.manual_intervention(group, name, &why));
         } else {
             removal::mark(group, next, member);
             let message = format!("{name} lost its volume and is being replaced");
@@ -119,7 +120,7 @@ impl Loss {
         }
     }
 
-    fn manual_intervention(&self, member: &str, why: &str) -> Activity {
+    fn manual_intervention(&self, group: &Group<'_>, member: &str, why: &str) -> Activity {
         let (gone, object) = match self {
             Self::Claim(claim) => (
                 format!("volume claim {claim} of {member} was deleted"),
@@ -130,12 +131,18 @@ impl Loss {
                 "the node",
             ),
         };
+        // A leader cannot be rebuilt while it is unhealthy.
+        let replace = if group.is_leader(member) {
+            "scale down by one member and then scale up again".to_owned()
+        } else {
+            let (database, namespace) = (&group.desired.name, &group.desired.namespace);
+            format!("run kubectl backlot rebuild {database} {member} -n {namespace}")
+        };
         stuck(
             Reason::VolumeLost,
             format!(
                 "{gone}, along with the member's data. The member cannot be replaced \
-                 automatically: {why}. Recover {object}, or scale down by one member and then \
-                 scale up again"
+                 automatically: {why}. Recover {object}, or {replace}"
             ),
         )
     }
@@ -165,17 +172,14 @@ fn replacement_blocker(
         // The member no longer counts towards the quorum.
         return None;
     }
-    let others = || {
-        let members = next.members.iter();
-        members.filter(|member| !group.has_lost_volume(member))
-    };
-    let is_healthy = |member: &&MemberRecord| {
-        member.state == MemberState::Joined && group.is_healthy(&member.name)
-    };
-    if others().count() < 2 || others().count() * 2 <= next.members.len() {
-        let members = next.members.iter();
-        let also_lost = members.filter(|it| it.name != lost.name && group.has_lost_volume(it));
-        let also_lost: Vec<_> = also_lost.map(|member| member.name.as_str()).collect();
+    // A member that has not joined is no copy of the data. It is not awaited either, because some
+    // engines admit no member while another is down.
+    let (all_lost, mut others): (Vec<_>, Vec<_>) =
+        (next.members.iter()).partition(|member| group.has_lost_volume(member));
+    others.retain(|member| member.state == MemberState::Joined);
+    if others.len() < 2 || others.len() <= all_lost.len() {
+        let names = all_lost.iter().map(|member| member.name.as_str());
+        let also_lost: Vec<_> = names.filter(|name| *name != lost.name).collect();
         return Some(match &also_lost[..] {
             [] => "too few other members have a copy of this member's data".to_owned(),
             _ => format!(
@@ -184,8 +188,8 @@ fn replacement_blocker(
             ),
         });
     }
-    if let Some(other) = others().find(|member| !is_healthy(member)) {
+    if let Some(other) = others.iter().find(|member| !group.is_healthy(&member.name)) {
         return Some(format!("{} must be healthy first", other.name));
     }
-    removal::removal_blocker(group, lost)
+    removal::join_blocker(group, lost).or_else(|| removal::removal_blocker(group, lost))
 }
