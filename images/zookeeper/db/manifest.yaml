@@ -57,7 +57,9 @@ refusals:
 # A member that waits for a quorum counts as starting, so the timeout is long.
 startup:
   maxSeconds: 3600
-  corruptionMessages: [CRC check failed, has invalid magic number, Not able to find valid snap]
+  # The last one follows a crash during the synchronization with a new leader (ZOOKEEPER-2354).
+  corruptionMessages: [CRC check failed, has invalid magic number, Not able to find valid snap,
+    is older than the last zxid]
 stop: {sequence: [{signal: SIGTERM, seconds: 20}], okExitCodes: [143]}
 poll: {seconds: 10} # more often would take over 1 % of a slow core
 security: {uid: 10001}

@@ -300,10 +300,9 @@ def render():
     with open("/db/lib/jaas.conf", encoding="utf-8") as file:
         files = {"/run/db/jaas.conf": file.read()}
     files |= {"/run/db/settings": "".join(lines), "/run/db/members": "".join(listed)}
-    own = {f"{DATA}/myid": env["DB_SELF_NUMERIC_ID"]}
-    if is_bootstrap:
-        own[f"{DATA}/initialize"] = ""  # allows a server without data to vote
     files = [{"path": path, "content": text} for path, text in files.items()]
-    files += [{"path": path, "content": text, "owner": "engine"} for path, text in own.items()]
-    restored = {"RESTORED": env["DB_VOLUME_RESTORED"]}
-    done(output={"argv": ["/db/lib/start", *java], "env": restored, "files": files})
+    if is_bootstrap:  # This file allows a server without data to vote.
+        files.append({"path": f"{DATA}/initialize", "content": "", "owner": "engine"})
+    # `start` writes the file myid, because it may have to free space on the volume first.
+    variables = {"RESTORED": env["DB_VOLUME_RESTORED"], "SERVER_ID": env["DB_SELF_NUMERIC_ID"]}
+    done(output={"argv": ["/db/lib/start", *java], "env": variables, "files": files})
