@@ -1,0 +1,1 @@
+../../../../standard/sdk/sdk.sh
