@@ -167,10 +167,48 @@ disarm_quota_alarm() {
   login localhost || later "$no_login"
   read_status
   [ "$(field dbSize "$status")" -lt "$(field dbSizeQuota "$status")" ] || return 0
-  alarms=$(ask localhost maintenance/alarm '{"action": "GET"}') || exit 31
-  for id in $(printf '%s' "$alarms" | jq -r '.alarms[]? | select(.alarm == "NOSPACE").memberID'); do
-    ask localhost maintenance/alarm \
-      "{\"action\": \"DEACTIVATE\", \"memberID\": \"$id\", \"alarm\": \"NOSPACE\"}" > /dev/null
-  done
+  alarmed=$(alarmed_members localhost NOSPACE) || exit 31
+  for id in $alarmed; do disarm localhost NOSPACE "$id"; done
   is_disarmed=true
+}
+
+# alarmed_members HOST ALARM: prints the IDs of the members with this alarm. 0 means that etcd could
+# not identify a member. Needs a login.
+alarmed_members() {
+  alarms=$(ask "$1" maintenance/alarm '{"action": "GET"}') || return 1
+  printf '%s' "$alarms" | jq -r --arg alarm "$2" 'if has("header") then . else error(.message) end
+    | .alarms[]? | select(.alarm == $alarm).memberID // 0'
+}
+
+# disarm HOST ALARM ID
+disarm() {
+  ask "$1" maintenance/alarm \
+    "{\"action\": \"DEACTIVATE\", \"memberID\": \"$3\", \"alarm\": \"$2\"}" > /dev/null
+}
+
+# data_hash HOST: prints the revision and the checksum of a member's keys.
+data_hash() {
+  hash=$(ask "$1" maintenance/hashkv '{}') || return 1
+  printf '%s' "${hash:-null}" | jq -er 'select(.hash) | "\(.header.revision) \(.hash)"'
+}
+
+# voters_agree HOST [ID]: whether all voting members except ID have the same keys. It is meaningful
+# only during a CORRUPT alarm, when the keys cannot change.
+voters_agree() {
+  list=$(listed "$1") || exit 31
+  first_hash=
+  for voter in $(printf '%s\n' "$list" | awk -v id="${2-}" '$3 == "voter" && $1 "" != id { print $2 }'); do
+    voter_hash=$(data_hash "$voter") || later "cannot compare the data of $voter with other members"
+    [ "$voter_hash" = "${first_hash:=$voter_hash}" ] || return 1
+  done
+}
+
+# disarm_removed_members HOST: a CORRUPT alarm blocks all writes, even after its member was removed.
+# Disarms such alarms if the remaining members have the same data. Needs a login.
+disarm_removed_members() {
+  alarmed=$(alarmed_members "$1" CORRUPT) || exit 31
+  for alarmed_id in $alarmed; do
+    find_member "$1" "$alarmed_id"
+    [ "$alarmed_id" = 0 ] || [ -n "$id" ] || ! voters_agree "$1" || disarm "$1" CORRUPT "$alarmed_id"
+  done
 }
