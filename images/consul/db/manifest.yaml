@@ -80,6 +80,7 @@ security: {uid: 10001}
 backup:
   methods: [{name: snapshot, from: follower, consistency: exact, containsSecrets: true}]
   restoreSpaceFactor: 4
+  restoreNeedsClientRestart: true # Indexes go back, and services under /v1/agent are removed.
 verbs:
   # Consul exits after leaving, while the verb is still running.
   leave: {engine: any}
