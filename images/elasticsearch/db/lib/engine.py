@@ -21,6 +21,7 @@ HTTP_TLS_SETTINGS = {
     "xpack.security.http.ssl.enabled": True,
     "xpack.security.http.ssl.keystore.path": "http.p12",
 }
+BOOTSTRAP_INDICES = ()  # that a dedicated master can store
 # Caches, and logs of the server's and Kibana's own activity. Backups skip them without a warning.
 # Synonym sets are backed up as a feature state instead.
 INTERNAL_INDICES = (

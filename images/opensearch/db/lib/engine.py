@@ -26,6 +26,7 @@ HTTP_TLS_SETTINGS = {
     "plugins.security.ssl.http.truststore_type": "PKCS12",
     "plugins.security.ssl.http.truststore_filepath": "trust.p12",
 }
+BOOTSTRAP_INDICES = (".opendistro_security",)  # that a dedicated manager can store; see node_roles
 # Accounts, and the indices that the server and its plugins fill in every cluster. Backups skip them
 # without a warning.
 INTERNAL_INDICES = (

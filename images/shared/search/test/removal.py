@@ -1,15 +1,15 @@
-"""Tests that `leave` keeps a member that may hold a shard, with a simulated server."""
+"""Tests how unassigned shards affect `leave`, `forget` and `rebalance`, with a simulated server."""
 
 import os
 import runpy
 import sys
 from collections import defaultdict
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 sys.path.insert(0, sys.argv[1])
 import sdk
 
-sdk.env = defaultdict(str, os.environ, DB_SELF_ID="db-2")
+sdk.env = defaultdict(str, os.environ, DB_SELF_ID="db-2", DB_SELF_COMPONENT="data")
 sdk.request, sdk.run = lambda: {"members": []}, lambda *_, **__: None
 sdk.done, sdk.pending = lambda *_: sys.exit("done"), lambda *_: sys.exit("pending")
 sys.modules["account_store"] = Mock()  # it needs packages that only the image has
@@ -49,6 +49,35 @@ assert leave(moved, offline) == "pending", "the leader restarted during the call
 assert leave(never_allocated, never_allocated) == "done", "an index without data blocks nothing"
 arriving = [shard("RELOCATING", "node-1")[0] | {"relocating_node": "node-2"}]
 assert leave(arriving, arriving) == "pending", "a shard is moving to the member"
+sdk.env["DB_SELF_COMPONENT"] = "master"
+assert leave(offline, offline) == "done", "a dedicated master has no shards"
+for name in verbs["engine"].BOOTSTRAP_INDICES:
+    needed = [offline[0] | {"index": name}]
+    assert leave(needed, needed) == "pending", "except those that the bootstrap creates"
+sdk.env["DB_SELF_COMPONENT"] = "data"
+
+
+def outcome(verb, server):
+    """Returns how a verb ends if every read of the cluster state returns `server`."""
+    ends = {"refuse": lambda *_: sys.exit("refused"), "fail": lambda *error: sys.exit(error[-1])}
+    fakes = {"connect": lambda: server, "State": lambda **_: server, "time": Mock(), **ends}
+    with patch.dict(verbs, fakes):
+        try:
+            verbs[verb]()
+        except SystemExit as end:
+            return end.code
+
+
+sdk.env["DB_SUBJECT_ID"] = "lost"
+server = Mock(members={"lost": "node"}, voters={"node"}, nodes={}, offline_indices=lambda: ["logs"])
+for component, expected in ("data", "refused"), ("warm", "refused"), ("master", "done"):
+    with patch.dict(verbs["known"], lost={"component": component}):
+        assert outcome("forget", server) == expected, component
+
+server = Mock(shards=offline, indices={"logs": {}}, reach={}, adapt=lambda: {"index logs"})
+assert outcome("rebalance", server).startswith("no member accepts a shard of logs")
+server.is_settled = lambda: False
+assert outcome("rebalance", server) == "pending", "the shard may still be assigned"
 
 # The remaining bytes are the size of the member's shards, less what has been transferred.
 stats = {"indices": {"shards": {"logs": [{"0": {"store": {"size_in_bytes": 900}}}]}}}
