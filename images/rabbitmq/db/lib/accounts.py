@@ -7,6 +7,7 @@ import os
 import re
 
 import broker
+import objects
 import sdk
 from broker import api, get, put
 from sdk import done, env, later
@@ -15,6 +16,8 @@ TAG = "backlot-account"
 GENERATION = "accounts-generation"
 # Exists from the time that `role` finds a replaced built-in user until it finds them all intact.
 REPLACED_MARKER = "/run/db/users-replaced"
+# Followed by a user's name. Exists until a deleted built-in user has its permissions again.
+DELETED_MARKER = "/run/db/user-deleted-"
 PERMISSIONS = {"Read": ["read"], "Write": ["read", "write"], "Own": ["read", "write", "configure"]}
 # These exchanges carry the broker's log, its events, and traces of all messages.
 NOT_INTERNAL = r"(?!amq\.rabbitmq\.)"
@@ -71,8 +74,26 @@ def repair_built_in_users(users):
     hashes = broker.publish_password_hashes()
     replaced = [it for it in hashes if users.get(it, {}).get("password_hash") not in hashes[it]]
     for name in replaced:
+        if name not in users:
+            broker.write_file(DELETED_MARKER + name)
         put("users", name, **broker.built_in_definition(name))
-    return bool(replaced)
+    # Permissions are deleted with their user. Those that an administrator revoked stay revoked.
+    deleted = [name for name in hashes if os.path.exists(DELETED_MARKER + name)]
+    for name in deleted:
+        for vhost in default_vhosts(name):
+            put("permissions", vhost, name, **broker.FULL_ACCESS)
+        broker.remove_file(DELETED_MARKER + name)
+    return bool(replaced or deleted)
+
+
+def default_vhosts(user):
+    """Returns the existing virtual hosts that Backlot grants to a built-in user."""
+    return [
+        vhost["name"]
+        for vhost in get("vhosts")
+        if vhost["name"] == "/"
+        or (user == "app" and any(tag.startswith(objects.ID_TAG) for tag in vhost["tags"]))
+    ]
 
 
 def reconcile_user(name, existing, password, wanted):

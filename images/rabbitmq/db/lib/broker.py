@@ -46,9 +46,9 @@ class Unavailable(Exception):
 class Refused(Exception):
     """The broker responded with an error."""
 
-    def __init__(self, message, status=None):
+    def __init__(self, message, status=None, body=None):
         super().__init__(" ".join(message.split())[:600])
-        self.status = status
+        self.status, self.body = status, body or {}
 
 
 def derived_secret(purpose):
@@ -207,8 +207,9 @@ def send_request(method, path, body=None, query="", host=None, timeout=25):
     if response.status == 404 and method in ("GET", "DELETE"):
         return None
     if response.status >= 400:
-        reason = json.loads(text).get("reason") if text.startswith("{") else response.reason
-        raise Refused(f"RabbitMQ rejected {method} {url}: {reason}", response.status)
+        error = json.loads(text) if text.startswith("{") else {"reason": response.reason}
+        message = f"RabbitMQ rejected {method} {url}: {error.get('reason')}"
+        raise Refused(message, response.status, error)
     return json.loads(text) if text else None
 
 
@@ -279,6 +280,17 @@ def allow_internal_user(vhost):
 def quorum_status(queue):
     """Returns the Raft state of each replica."""
     return get("queues", "quorum", queue["vhost"], queue["name"], "status") or []
+
+
+def quorum_critical_queues(node):
+    """Returns the virtual host and name of each queue on `node` that has no replica to spare."""
+    try:
+        get("health", "checks", "node-is-quorum-critical", host=host_name(node), timeout=10)
+    except Refused as error:
+        return {(it["virtual_host"], it["name"]) for it in error.body.get("queues", [])}
+    except Unavailable:
+        pass  # A node that does not respond needs its restart.
+    return set()
 
 
 def stream_command(command, stream, *arguments):

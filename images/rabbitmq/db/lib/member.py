@@ -279,7 +279,7 @@ def remaining_nodes(nodes):
 def rebalance():
     broker.lock("membership")
     nodes = require_quorum()
-    is_changed = replicas.add_missing(broker.list_queues(), remaining_nodes(nodes))
+    is_changed = replicas.repair(remaining_nodes(nodes))
     if is_changed:
         cli("rabbitmq-queues", "rebalance", "quorum")
     done(is_changed)
@@ -300,11 +300,19 @@ def membership():
 def quorum_blockers(member, queues):
     """Returns the queues that need the member for their quorum, and have enough replicas."""
     node, blockers = node_name(member["name"]), []
+    queues = [it for it in queues if len(it.get("members", [])) >= 3 and node in it["online"]]
+    # `online` lists running nodes, whose replicas may have crashed or still be recovering. Reading
+    # the state of the replicas takes a request per queue, so RabbitMQ's check selects the queues.
+    critical = broker.quorum_critical_queues(node) if queues else set()
     for queue in queues:
-        count, online = len(queue.get("members", [])), queue.get("online", [])
-        if count >= 3 and node in online and 2 * (len(online) - 1) <= count:
+        voters = queue["online"]
+        if queue["type"] == "quorum" and (queue["vhost"], queue["name"]) in critical:
+            voters = replicas.working_voters(queue)
+        if node in voters and 2 * (len(voters) - 1) <= len(queue["members"]):
             reason = f"it would lose its quorum without {member['id']}"
             blockers.append((describe(queue), reason, "wait until all its replicas are online"))
+        if len(blockers) == 10:
+            break
     return blockers
 
 

@@ -29,15 +29,24 @@ def wanted_replicas(queue, nodes):
     return min(int(count), len(nodes)) if int(count) > 0 else len(nodes)
 
 
-def change_replica(action, queue, node):
+def change_replica(action, queue, node, is_removed=False):
     try:
         if queue["type"] == "stream":
             broker.stream_command(f"{action}_replica", queue, node)
+        elif is_removed:  # The HTTP API accepts only nodes of the cluster.
+            arguments = "--vhost", queue["vhost"], "--", queue["name"], node
+            broker.cli("rabbitmq-queues", f"{action}_member", *arguments)
         else:
             path = "queues", "quorum", queue["vhost"], queue["name"], "replicas", action
             broker.api("POST" if action == "add" else "DELETE", *path, body={"node": node})
     except broker.Refused as error:
         sdk.later(f"cannot {action} the replica of {describe(queue)} on {node} yet. {error}")
+
+
+def working_voters(queue):
+    """Returns the nodes whose replica of a quorum queue can acknowledge messages."""
+    rows = [row for row in broker.quorum_status(queue) if row["Membership"] == "voter"]
+    return [row["Node Name"] for row in rows if row["Raft State"] in ("leader", "follower")]
 
 
 def wait_for_voters(queue, nodes):
@@ -66,6 +75,39 @@ def replicated(queues):
     return queues
 
 
+def is_lost(queue, cluster):
+    """Whether so many of the queue's replicas were on removed nodes that it cannot recover."""
+    remaining = len([node for node in queue["members"] if node in cluster])
+    if queue["type"] == "stream":
+        return remaining == 0  # The stream coordinator can remove replicas without their majority.
+    return 2 * remaining <= len(queue["members"])
+
+
+def delete_on_removed_nodes(queues, cluster):
+    """Deletes the replicas on nodes that are not in `cluster`. Returns whether there were any.
+
+    `forget_cluster_node` removes the node first, so an interruption leaves its replicas behind."""
+    stale = [(queue, node) for queue in queues for node in queue["members"] if node not in cluster]
+    for queue, node in stale:
+        check_time(queue)
+        change_replica("delete", queue, node, is_removed=True)
+        queue["members"].remove(node)
+    return bool(stale)
+
+
+def repair(nodes):
+    """Gives each queue its replicas on `nodes`. Returns whether it changed any."""
+    cluster, queues = broker.cluster_nodes(), replicated(broker.list_queues())
+    if lost := [describe(queue) for queue in queues if is_lost(queue, cluster)]:
+        sdk.warn(
+            "These queues are unavailable, because too many of their replicas were on removed "
+            f"members: {broker.summarize(lost)}. Delete and recreate them."
+        )
+    queues = [queue for queue in queues if not is_lost(queue, cluster)]
+    is_changed = delete_on_removed_nodes(queues, cluster)
+    return add_missing(queues, nodes) or is_changed
+
+
 def add_missing(queues, nodes):
     """Adds replicas on the least loaded of `nodes`. Returns whether it added any."""
     queues, is_changed = replicated(queues), False
@@ -91,13 +133,20 @@ def add_missing(queues, nodes):
 
 def move_away(nodes):
     """Moves this member's replicas to `nodes`."""
-    own = broker.node_name()
+    own, cluster = broker.node_name(), broker.cluster_nodes()
     queues = [queue for queue in replicated(broker.list_queues()) if own in queue["members"]]
+    reason = "it has lost its quorum, and this member may have the last copy of its messages"
+    if lost := [queue for queue in queues if is_lost(queue, cluster)]:
+        sdk.refuse(*[(describe(queue), reason, "delete the queue") for queue in lost[:10]])
+    delete_on_removed_nodes(queues, cluster)
     add_missing(queues, nodes)
     for queue in queues:
         check_time(queue)
         if not set(queue["members"]) & set(nodes):
             sdk.later(f"no remaining member has a replica of {describe(queue)}")
+        # Raft accepts the removal even if the other replicas cannot commit it.
+        if not broker.has_quorum({it: cluster[it] for it in queue["members"] if it != own}):
+            sdk.later(f"too few other replicas of {describe(queue)} are running")
         if queue["type"] == "stream":
             wait_for_stream(queue, nodes)
         change_replica("delete", queue, own)
