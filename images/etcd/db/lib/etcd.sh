@@ -196,8 +196,9 @@ data_hash() {
 # only during a CORRUPT alarm, when the keys cannot change.
 voters_agree() {
   list=$(listed "$1") || exit 31
+  voters=$(printf '%s\n' "$list" | awk -v id="${2-}" '$3 == "voter" && $1 "" != id { print $2 }')
   first_hash=
-  for voter in $(printf '%s\n' "$list" | awk -v id="${2-}" '$3 == "voter" && $1 "" != id { print $2 }'); do
+  for voter in $voters; do
     voter_hash=$(data_hash "$voter") || later "cannot compare the data of $voter with other members"
     [ "$voter_hash" = "${first_hash:=$voter_hash}" ] || return 1
   done
