@@ -210,6 +210,7 @@ disarm_removed_members() {
   alarmed=$(alarmed_members "$1" CORRUPT) || exit 31
   for alarmed_id in $alarmed; do
     find_member "$1" "$alarmed_id"
-    [ "$alarmed_id" = 0 ] || [ -n "$id" ] || ! voters_agree "$1" || disarm "$1" CORRUPT "$alarmed_id"
+    [ "$alarmed_id" = 0 ] || [ -n "$id" ] || ! voters_agree "$1" ||
+      disarm "$1" CORRUPT "$alarmed_id"
   done
 }
