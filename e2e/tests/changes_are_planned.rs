@@ -141,17 +141,21 @@ fn plan_of_a_removed_field(load: &Load) -> Result<()> {
         let metadata = json!({"name": database.name});
         json!({"apiVersion": "backlot.dev/v1beta1", "kind": "Database", "metadata": metadata, "spec": spec}).to_string()
     };
-    let spec = database.get()?["spec"].take();
+    let mut spec = database.get()?["spec"].take();
     let manager = ["--field-manager", "gitops", "-f", "-"];
     let apply = [
         &["apply", "--server-side", "--force-conflicts"][..],
         &manager,
     ]
     .concat();
-    let mut refused = spec.clone();
-    refused["version"] = json!("0.404");
-    database.kubectl.run_with(&apply, &manifest(refused))?;
+    let invalid = &database.profile.refused;
+    spec["config"] = json!({&invalid.key: invalid.value});
+    database.kubectl.run_with(&apply, &manifest(spec.clone()))?;
+    // Kubernetes stores a map that a server-side apply empties as `null`.
+    spec["config"] = json!({});
     let client_side = load.backlot("plan", &["-f", "-"], &manifest(spec.clone()));
     ensure!(client_side.is_err_and(|error| error.to_string().contains("--field-manager gitops")));
-    load.backlot("plan", &manager, &manifest(spec)).map(drop)
+    load.backlot("plan", &manager, &manifest(spec.clone()))?;
+    database.kubectl.run_with(&apply, &manifest(spec))?;
+    database.wait_ready(load.members)
 }

@@ -49,6 +49,7 @@ pub struct DatabaseAccountSpec {
     /// Password rotation settings. By default, the password is not rotated. With
     /// `passwordSecretRef`, only `overlap` may be set.
     #[serde(default, skip_serializing_if = "Rotation::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub rotation: Rotation,
     /// Secret that provides the password. By default, the operator generates one. The Secret must
     /// have the label `backlot.dev/account=NAME`, where NAME is the name of this DatabaseAccount.

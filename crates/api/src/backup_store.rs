@@ -112,6 +112,7 @@ pub struct BackupStoreSpec {
     pub volume_snapshot_class_names: Vec<String>,
     /// Data masking images, by name. A Database selects one with `spec.restoreFrom.maskName`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub masks: BTreeMap<String, Mask>,
     /// Limits the size of each namespace's backups and logs. At the limit, backups fail and logs
     /// are not archived. Unlimited by default.

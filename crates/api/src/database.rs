@@ -101,11 +101,13 @@ pub struct DatabaseSpec {
     /// Engine settings by name. Some changes cause a rolling restart. List the settings with
     /// `kubectl backlot explain CLASS`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
     /// Files from ConfigMaps and Secrets that engine settings can refer to, at most 1 MB in total.
     /// A change of this list or of a file's content causes a rolling restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(
         length(max = 32),
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
@@ -119,13 +121,16 @@ pub struct DatabaseSpec {
     pub durability: Option<DurabilityLevel>,
     /// Failure detection timeouts. Changes apply without a restart.
     #[serde(default, skip_serializing_if = "Failover::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub failover: Failover,
     /// TLS for client connections and for traffic between members.
     #[serde(default, skip_serializing_if = "Tls::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub tls: Tls,
     /// Rotation of Backlot's internal keys and of the passwords of built-in users. By default they
     /// are not rotated.
     #[serde(default, skip_serializing_if = "Rotation::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub rotation: Rotation,
     /// Access for clients outside the Kubernetes cluster. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -139,14 +144,17 @@ pub struct DatabaseSpec {
     /// Labels and annotations for member pods. They override `inheritedMetadata`. A change causes a
     /// rolling restart.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub pod_metadata: Metadata,
     /// Labels and annotations for the pods, volume claims, Services and other objects of this
     /// Database. Existing objects are updated without a restart. Annotation keys must be listed in
     /// the chart value `allow.metadataKeys`.
     #[serde(default, skip_serializing_if = "InheritedMetadata::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub inherited_metadata: InheritedMetadata,
     /// Approval policy and maintenance window for changes to the spec.
     #[serde(default, skip_serializing_if = "ChangePolicy::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub changes: ChangePolicy,
     /// Suspends reconciliation. Members keep running, and the operator only updates the status and
     /// Service endpoints. Pods that are evicted or deleted are not recreated. Defaults to false.
@@ -179,6 +187,7 @@ pub struct DatabaseSpec {
     /// Overrides for individual components of the engine, keyed by name. A JSON merge patch
     /// replaces the whole list, and omitted components lose their overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(
         length(max = 8),
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
@@ -232,10 +241,12 @@ pub struct Resources {
     /// is set, the installation's default CPU request applies. If both memory values are set, they
     /// must be equal.
     #[serde(default, skip_serializing_if = "ResourceList::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub requests: ResourceList,
     /// Maximum resources of each member. CPU is unlimited by default. Memory defaults to
     /// `requests.memory`, or else to the minimum that the image requires.
     #[serde(default, skip_serializing_if = "ResourceList::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub limits: ResourceList,
 }
 
@@ -337,13 +348,16 @@ pub struct ComponentOverride {
     pub resources: Option<Resources>,
     /// Persistent storage of each member of the component.
     #[serde(default, skip_serializing_if = "ComponentStorage::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub storage: ComponentStorage,
     /// Scheduling constraints of the component, for example to run it on its own node pool. Each
     /// field that is set replaces the same field of `spec.placement`.
     #[serde(default, skip_serializing_if = "ComponentPlacement::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub placement: ComponentPlacement,
     /// Engine settings, merged over `spec.config`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
 }

@@ -69,10 +69,12 @@ pub struct DatabaseClassSpec {
     /// Adjusts which engine settings Databases of this class may have in `spec.config`. By default,
     /// the image's own rules apply.
     #[serde(default, skip_serializing_if = "SettingsPolicy::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub settings: SettingsPolicy,
     /// Sizes that the console and `kubectl backlot create` offer for new Databases. The first is
     /// the default. Their values are copied, so editing a preset changes no existing Database.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(length(max = 16))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub presets: Vec<Preset>,

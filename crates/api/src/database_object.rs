@@ -65,6 +65,7 @@ pub struct DatabaseObjectSpec {
     /// Settings of the object. Some changes, such as a shorter retention, delete data. Settings
     /// that are not listed keep their current values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
     /// Set a new value to apply the spec again. This overwrites manual changes to the settings in

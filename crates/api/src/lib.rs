@@ -84,6 +84,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
     for definition in &mut definitions {
         schema::default_observed_generation(definition);
         schema::prune_null_enums(definition);
+        schema::allow_emptied_fields(definition);
     }
     definitions
 }

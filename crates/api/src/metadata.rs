@@ -11,11 +11,13 @@ use serde::{Deserialize, Serialize};
 pub struct Metadata {
     /// Labels to add.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::labels")]
     pub labels: BTreeMap<String, String>,
     /// Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In
     /// `podMetadata`, this applies only to reserved keys, such as those of network plugins.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::annotations")]
     pub annotations: BTreeMap<String, String>,
 }
@@ -42,10 +44,12 @@ pub struct InheritedMetadata {
     pub common: Metadata,
     /// Annotations for persistent volume claims only. Keys must be listed in allow.metadataKeys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::annotations")]
     pub volume_claim_annotations: BTreeMap<String, String>,
     /// Annotations for Services only. Keys must be listed in allow.metadataKeys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::annotations")]
     pub service_annotations: BTreeMap<String, String>,
 }

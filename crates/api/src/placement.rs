@@ -13,6 +13,7 @@ pub struct Placement {
     /// Labels that a node must have to run a member. A member is moved to a new volume if no
     /// matching node can access its current one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::labels")]
     pub node_selector: BTreeMap<String, String>,
     /// Tolerations of the member pods.

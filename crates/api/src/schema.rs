@@ -5,6 +5,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
 };
 use schemars::{Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer};
 use serde_json::json;
 
 /// Schema for a quantity: a number or a string such as `500m`, `2Gi`.
@@ -133,6 +134,47 @@ pub fn prune_null_enums(definition: &mut CustomResourceDefinition) {
     versions
         .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
         .for_each(visit);
+}
+
+/// Lets a server-side apply empty an optional object or keyed list of a spec, as in `config: {}`.
+/// Kubernetes turns the emptied field into `null`, and would then reject it
+/// (kubernetes/kubernetes#135841). Each such field must be an `Option` or use [`null_as_default`].
+pub fn allow_emptied_fields(definition: &mut CustomResourceDefinition) {
+    fn visit(schema: &mut JSONSchemaProps) {
+        for (name, field) in schema.properties.iter_mut().flatten() {
+            let is_required = schema.required.iter().flatten().any(|it| it == name);
+            let is_merged = field.type_.as_deref() == Some("object")
+                || matches!(field.x_kubernetes_list_type.as_deref(), Some("map" | "set"));
+            // Kubernetes replaces `null` with the default, but only in a field that is not nullable.
+            if is_merged && !is_required && field.default.is_none() {
+                field.nullable = Some(true);
+            }
+            visit(field);
+        }
+        if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
+            visit(item);
+        }
+        if let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut schema.additional_properties {
+            visit(value);
+        }
+    }
+    let specs = definition.spec.versions.iter_mut().filter_map(|version| {
+        let root = version.schema.as_mut()?.open_api_v3_schema.as_mut()?;
+        root.properties.as_mut()?.get_mut("spec")
+    });
+    specs.for_each(visit);
+}
+
+/// Deserializes `null` like an absent field. See [`allow_emptied_fields`].
+///
+/// # Errors
+/// Fails if the value is neither `null` nor a valid `T`.
+pub fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Default + Deserialize<'de>,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Defaults `status.observedGeneration` to -1. kstatus reports an object without it as healthy.

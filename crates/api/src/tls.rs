@@ -22,6 +22,7 @@ pub struct Tls {
     pub duration: Option<String>,
     /// Rotation of the CA and all private keys. The interval defaults to 5 years.
     #[serde(default, skip_serializing_if = "Rotation::is_empty")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     pub rotation: Rotation,
     /// The cert-manager issuer that signs the certificates. By default the Database has its own CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use backlot_api::database::{Disruption, Warning};
 use regex::Regex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// Schemas by path, such as `Database.status.groups[].epoch`.
@@ -59,6 +61,61 @@ fn enum_values_are_pascal_case() {
             let mut names = values.iter().filter_map(Value::as_str);
             !values.iter().all(Value::is_null) && names.all(|it| pascal_case.is_match(it))
         })
+    });
+}
+
+/// Deserializes a spec, and returns it in normalized form or the error.
+fn decode_spec(kind: &str, spec: Value) -> Result<Value, String> {
+    fn decode<K: DeserializeOwned + Serialize>(spec: Value) -> Result<Value, String> {
+        let object = serde_json::from_value::<K>(json!({"metadata": {}, "spec": spec}));
+        object.map(|it| json!(it)).map_err(|it| it.to_string())
+    }
+    match kind {
+        "BackupStore" => decode::<backlot_api::BackupStore>(spec),
+        "Database" => decode::<backlot_api::Database>(spec),
+        "DatabaseAccount" => decode::<backlot_api::DatabaseAccount>(spec),
+        "DatabaseBackup" => decode::<backlot_api::DatabaseBackup>(spec),
+        "DatabaseClass" => decode::<backlot_api::DatabaseClass>(spec),
+        "DatabaseImage" => decode::<backlot_api::DatabaseImage>(spec),
+        "DatabaseLink" => decode::<backlot_api::link::DatabaseLink>(spec),
+        "DatabaseObject" => decode::<backlot_api::DatabaseObject>(spec),
+        "DatabaseOperation" => decode::<backlot_api::DatabaseOperation>(spec),
+        "DatabaseQuota" => decode::<backlot_api::DatabaseQuota>(spec),
+        "DatabaseRollout" => decode::<backlot_api::DatabaseRollout>(spec),
+        "LinkGrant" => decode::<backlot_api::link::LinkGrant>(spec),
+        "LocalDatabaseLink" => decode::<backlot_api::link::LocalDatabaseLink>(spec),
+        _ => unreachable!("add {kind} here"),
+    }
+}
+
+#[test]
+fn null_in_a_nullable_field_of_a_spec_is_decoded_like_an_absent_field() {
+    let schemas = schemas();
+    assert_eq!(schemas["Database.spec.config"]["nullable"], true);
+    assert_all(|path, schema| {
+        let Some((kind, _)) = path.split_once(".spec.") else {
+            return true;
+        };
+        if schema["nullable"] != true {
+            return true;
+        }
+        // Required fields are missing in both specs, but an invalid value is reported first.
+        let decode = |has_null: bool| {
+            let (mut path, field) = path.rsplit_once('.').unwrap();
+            let mut value = has_null.then(|| json!({field: null})).unwrap_or(json!({}));
+            while path != format!("{kind}.spec") {
+                (path, value) = match path.strip_suffix("[]") {
+                    Some(list) if schemas[list]["type"] == "array" => (list, json!([value])),
+                    Some(map) => (map, json!({"key": value})),
+                    None => {
+                        let (parent, field) = path.rsplit_once('.').unwrap();
+                        (parent, json!({field: value}))
+                    }
+                };
+            }
+            decode_spec(kind, value)
+        };
+        decode(true) == decode(false)
     });
 }
 

@@ -244,6 +244,7 @@ spec:
                   - image
                   type: object
                 description: Data masking images, by name. A Database selects one with `spec.restoreFrom.maskName`.
+                nullable: true
                 type: object
               maxConcurrentBackups:
                 default: 4
@@ -287,6 +288,7 @@ spec:
                     additionalProperties:
                       type: string
                     description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                    nullable: true
                     type: object
                 type: object
               perNamespaceCredentials:

@@ -98,6 +98,7 @@ spec:
                 type: object
               rotation:
                 description: Password rotation settings. By default, the password is not rotated. With `passwordSecretRef`, only `overlap` may be set.
+                nullable: true
                 properties:
                   interval:
                     description: Time between automatic rotations, for example "30d". Must be longer than `overlap`.

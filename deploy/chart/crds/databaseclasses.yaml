@@ -89,6 +89,7 @@ spec:
                       properties:
                         limits:
                           description: Maximum resources of each member. CPU is unlimited by default. Memory defaults to `requests.memory`, or else to the minimum that the image requires.
+                          nullable: true
                           properties:
                             cpu:
                               anyOf:
@@ -111,6 +112,7 @@ spec:
                           type: object
                         requests:
                           description: Resources reserved for each member. Each request defaults to its limit. If neither CPU value is set, the installation's default CPU request applies. If both memory values are set, they must be equal.
+                          nullable: true
                           properties:
                             cpu:
                               anyOf:
@@ -145,12 +147,14 @@ spec:
                   - name
                   type: object
                 maxItems: 16
+                nullable: true
                 type: array
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
               settings:
                 description: Adjusts which engine settings Databases of this class may have in `spec.config`. By default, the image's own rules apply.
+                nullable: true
                 properties:
                   allow:
                     description: Restricted settings that users may set. Such settings can give a Database's author control of its pods, or weaken durability. Settings that the image reserves cannot be allowed.

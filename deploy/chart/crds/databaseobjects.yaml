@@ -44,6 +44,7 @@ spec:
                   x-kubernetes-int-or-string: true
                 description: Settings of the object. Some changes, such as a shorter retention, delete data. Settings that are not listed keep their current values.
                 maxProperties: 128
+                nullable: true
                 type: object
                 x-kubernetes-validations:
                 - message: setting names must have at most 200 characters

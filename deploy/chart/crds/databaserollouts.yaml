@@ -51,6 +51,7 @@ spec:
                     type: integer
                   labelSelector:
                     description: Restricts the canaries to Databases with matching labels. By default any selected Database can be a canary.
+                    nullable: true
                     properties:
                       matchExpressions:
                         description: Label requirements, all of which a Database must meet.
@@ -91,6 +92,7 @@ spec:
                           type: string
                         description: Labels that a Database must have.
                         maxProperties: 32
+                        nullable: true
                         type: object
                     type: object
                     x-kubernetes-map-type: atomic
@@ -108,6 +110,7 @@ spec:
                       x-kubernetes-int-or-string: true
                     description: Settings to merge into `spec.config`. Other settings are unchanged.
                     maxProperties: 128
+                    nullable: true
                     type: object
                     x-kubernetes-validations:
                     - message: setting names must have at most 200 characters
@@ -218,6 +221,7 @@ spec:
                     type: string
                   labelSelector:
                     description: Selects Databases by label. Defaults to all Databases.
+                    nullable: true
                     properties:
                       matchExpressions:
                         description: Label requirements, all of which a Database must meet.
@@ -258,6 +262,7 @@ spec:
                           type: string
                         description: Labels that a Database must have.
                         maxProperties: 32
+                        nullable: true
                         type: object
                     type: object
                     x-kubernetes-map-type: atomic

@@ -141,6 +141,7 @@ spec:
                 type: object
               changes:
                 description: Approval policy and maintenance window for changes to the spec.
+                nullable: true
                 properties:
                   approval:
                     description: Which planned changes require approval. With Automatic, the default, only plans that are irreversible or shrink volumes do. With Manual, every plan does. To approve a plan, set the annotation `backlot.dev/approved` to `status.pendingPlan.hash`.
@@ -208,6 +209,7 @@ spec:
                         x-kubernetes-int-or-string: true
                       description: Engine settings, merged over `spec.config`.
                       maxProperties: 128
+                      nullable: true
                       type: object
                       x-kubernetes-validations:
                       - message: setting names must have at most 200 characters
@@ -226,6 +228,7 @@ spec:
                       type: string
                     placement:
                       description: Scheduling constraints of the component, for example to run it on its own node pool. Each field that is set replaces the same field of `spec.placement`.
+                      nullable: true
                       properties:
                         nodeSelector:
                           additionalProperties:
@@ -233,6 +236,7 @@ spec:
                             type: string
                           description: Labels that a node must have to run a member. An empty map removes the selector of `spec.placement`. A member is moved to a new volume if no matching node can access its current one.
                           maxProperties: 32
+                          nullable: true
                           type: object
                         priorityClassName:
                           description: Name of the PriorityClass of the member pods.
@@ -287,6 +291,7 @@ spec:
                       properties:
                         limits:
                           description: Maximum resources of each member. CPU is unlimited by default. Memory defaults to `requests.memory`, or else to the minimum that the image requires.
+                          nullable: true
                           properties:
                             cpu:
                               anyOf:
@@ -309,6 +314,7 @@ spec:
                           type: object
                         requests:
                           description: Resources reserved for each member. Each request defaults to its limit. If neither CPU value is set, the installation's default CPU request applies. If both memory values are set, they must be equal.
+                          nullable: true
                           properties:
                             cpu:
                               anyOf:
@@ -332,6 +338,7 @@ spec:
                       type: object
                     storage:
                       description: Persistent storage of each member of the component.
+                      nullable: true
                       properties:
                         size:
                           anyOf:
@@ -352,6 +359,7 @@ spec:
                   - name
                   type: object
                 maxItems: 8
+                nullable: true
                 type: array
                 x-kubernetes-list-map-keys:
                 - name
@@ -362,6 +370,7 @@ spec:
                   x-kubernetes-int-or-string: true
                 description: Engine settings by name. Some changes cause a rolling restart. List the settings with `kubectl backlot explain CLASS`.
                 maxProperties: 128
+                nullable: true
                 type: object
                 x-kubernetes-validations:
                 - message: setting names must have at most 200 characters
@@ -406,6 +415,7 @@ spec:
                 type: object
               failover:
                 description: Failure detection timeouts. Changes apply without a restart.
+                nullable: true
                 properties:
                   hangTimeoutSeconds:
                     description: Seconds for which a volume may hang, or an engine may report that it cannot serve, before other members take over. Defaults to 30.
@@ -476,6 +486,7 @@ spec:
                   - message: 'spec.files: set exactly one of configMapKeyRef and secretKeyRef'
                     rule: has(self.configMapKeyRef) != has(self.secretKeyRef)
                 maxItems: 32
+                nullable: true
                 type: array
                 x-kubernetes-list-map-keys:
                 - name
@@ -518,6 +529,7 @@ spec:
                   rule: has(self.secretName) != has(self.databaseName)
               inheritedMetadata:
                 description: Labels and annotations for the pods, volume claims, Services and other objects of this Database. Existing objects are updated without a restart. Annotation keys must be listed in the chart value `allow.metadataKeys`.
+                nullable: true
                 properties:
                   annotations:
                     additionalProperties:
@@ -525,6 +537,7 @@ spec:
                       type: string
                     description: Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In `podMetadata`, this applies only to reserved keys, such as those of network plugins.
                     maxProperties: 16
+                    nullable: true
                     type: object
                   labels:
                     additionalProperties:
@@ -532,6 +545,7 @@ spec:
                       type: string
                     description: Labels to add.
                     maxProperties: 32
+                    nullable: true
                     type: object
                   serviceAnnotations:
                     additionalProperties:
@@ -539,6 +553,7 @@ spec:
                       type: string
                     description: Annotations for Services only. Keys must be listed in allow.metadataKeys.
                     maxProperties: 16
+                    nullable: true
                     type: object
                   volumeClaimAnnotations:
                     additionalProperties:
@@ -546,6 +561,7 @@ spec:
                       type: string
                     description: Annotations for persistent volume claims only. Keys must be listed in allow.metadataKeys.
                     maxProperties: 16
+                    nullable: true
                     type: object
                 type: object
               members:
@@ -569,6 +585,7 @@ spec:
                       type: string
                     description: Labels that a node must have to run a member. A member is moved to a new volume if no matching node can access its current one.
                     maxProperties: 32
+                    nullable: true
                     type: object
                   priorityClassName:
                     description: Name of the PriorityClass of the member pods. Defaults to the installation's setting.
@@ -628,6 +645,7 @@ spec:
                   rule: has(self.zoneLabel) == has(oldSelf.zoneLabel) && (!has(self.zoneLabel) || self.zoneLabel == oldSelf.zoneLabel)
               podMetadata:
                 description: Labels and annotations for member pods. They override `inheritedMetadata`. A change causes a rolling restart.
+                nullable: true
                 properties:
                   annotations:
                     additionalProperties:
@@ -635,6 +653,7 @@ spec:
                       type: string
                     description: Annotations to add. Keys must be listed in the chart value `allow.metadataKeys`. In `podMetadata`, this applies only to reserved keys, such as those of network plugins.
                     maxProperties: 16
+                    nullable: true
                     type: object
                   labels:
                     additionalProperties:
@@ -642,6 +661,7 @@ spec:
                       type: string
                     description: Labels to add.
                     maxProperties: 32
+                    nullable: true
                     type: object
                 type: object
               resources:
@@ -650,6 +670,7 @@ spec:
                 properties:
                   limits:
                     description: Maximum resources of each member. CPU is unlimited by default. Memory defaults to `requests.memory`, or else to the minimum that the image requires.
+                    nullable: true
                     properties:
                       cpu:
                         anyOf:
@@ -672,6 +693,7 @@ spec:
                     type: object
                   requests:
                     description: Resources reserved for each member. Each request defaults to its limit. If neither CPU value is set, the installation's default CPU request applies. If both memory values are set, they must be equal.
+                    nullable: true
                     properties:
                       cpu:
                         anyOf:
@@ -754,6 +776,7 @@ spec:
                   rule: '!has(self.backupName) || !has(self.volumeSnapshotName)'
               rotation:
                 description: Rotation of Backlot's internal keys and of the passwords of built-in users. By default they are not rotated.
+                nullable: true
                 properties:
                   interval:
                     description: Time between automatic rotations, for example "30d". Must be longer than `overlap`.
@@ -840,6 +863,7 @@ spec:
                   rule: self.accessMode == oldSelf.accessMode
               tls:
                 description: TLS for client connections and for traffic between members.
+                nullable: true
                 properties:
                   duration:
                     description: Validity period of certificates. Defaults to 90d. Certificates are renewed after two thirds of this period.
@@ -880,6 +904,7 @@ spec:
                     type: string
                   rotation:
                     description: Rotation of the CA and all private keys. The interval defaults to 5 years.
+                    nullable: true
                     properties:
                       interval:
                         description: Time between automatic rotations, for example "30d". Must be longer than `overlap`.
