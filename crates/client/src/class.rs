@@ -64,8 +64,21 @@ impl Class {
             .get(&image)
             .await?;
         let manifest = image.spec.manifest;
-        Ok(Self { object, manifest })
+        match manifest_problem(&image.spec.image, &manifest) {
+            Some(problem) => Err(Error::Invalid(problem)),
+            None => Ok(Self { object, manifest }),
+        }
     }
+}
+
+/// Describes why the manifest of `image` must not be used. The operator has checked it, but the
+/// hub does not trust a site, and a manifest without the standard's limits can cause endless work.
+pub(crate) fn manifest_problem(image: &str, manifest: &Manifest) -> Option<String> {
+    let problem = manifest.check().into_iter().next()?;
+    Some(format!(
+        "the manifest of image {image} is invalid: {problem}. Check that the operator is not newer \
+         than this client"
+    ))
 }
 
 /// Lists the DatabaseClasses.

@@ -39,8 +39,8 @@ pub(crate) struct Exhausted;
 impl fmt::Display for Exhausted {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(
-            "the console has too little memory left for this request. Retry, and close other \
-             console pages if the error persists",
+            "too little memory is left for this request, because other requests or open console \
+             pages use it. Retry later",
         )
     }
 }

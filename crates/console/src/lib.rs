@@ -25,13 +25,13 @@ pub mod auth;
 pub mod backend;
 pub mod cluster;
 pub mod limiter;
+pub mod memory;
 
 mod caller;
 mod changes;
 mod failure;
 mod html;
 mod loaded_database;
-mod memory;
 mod pages;
 mod problems;
 mod prometheus;

@@ -88,7 +88,7 @@ impl Reservation {
     /// # Errors
     ///
     /// Fails if the tenant has used its share.
-    pub fn add_decoded(&self, chunk: &[u8]) -> Result<(), Exhausted> {
+    pub(crate) fn add_decoded(&self, chunk: &[u8]) -> Result<(), Exhausted> {
         self.grow(decoded_size(chunk))
     }
 
@@ -97,7 +97,7 @@ impl Reservation {
     /// # Errors
     ///
     /// Fails if the tenant has used its share.
-    pub fn add_websockets(&self, count: usize) -> Result<(), Exhausted> {
+    pub(crate) fn add_websockets(&self, count: usize) -> Result<(), Exhausted> {
         self.grow(count * BYTES_PER_WEBSOCKET)
     }
 
@@ -106,7 +106,10 @@ impl Reservation {
     /// # Errors
     ///
     /// Returns 429 if the page exceeds the tenant's share.
-    pub async fn hold_until_sent(self: Arc<Self>, response: Response) -> Result<Response, Failure> {
+    pub(crate) async fn hold_until_sent(
+        self: Arc<Self>,
+        response: Response,
+    ) -> Result<Response, Failure> {
         let (head, body) = response.into_parts();
         let content = axum::body::to_bytes(body, CAPACITY).await;
         let content = content

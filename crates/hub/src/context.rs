@@ -1,6 +1,9 @@
 //! Shared state of the hub.
 
+use std::sync::Arc;
+
 use backlot_console::limiter::RequestLimiter;
+use backlot_console::memory::MemoryBudget;
 use kube::Client;
 use tokio::sync::Semaphore;
 
@@ -20,6 +23,8 @@ pub struct Hub {
     pub(crate) limiter: RequestLimiter,
     /// Limits the number of concurrent access reviews.
     pub(crate) reviews: Semaphore,
+    /// Limits the memory of the dry runs of rollouts. Each site is a tenant.
+    pub(crate) dry_run_memory: Arc<MemoryBudget>,
 }
 
 impl Hub {
@@ -31,6 +36,7 @@ impl Hub {
             metrics: Metrics::default(),
             limiter: RequestLimiter::new(MAX_REQUESTS_PER_USER),
             reviews: Semaphore::new(32),
+            dry_run_memory: Arc::default(),
         }
     }
 }

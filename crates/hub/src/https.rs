@@ -1,12 +1,9 @@
 //! An HTTPS server whose certificates can be replaced at runtime.
 //!
-//! Invariant: the number of connections is bounded. When too many handshakes are pending, the
-//! oldest is aborted. When too many connections are open, the address that has the most loses its
-//! oldest, so one client cannot lock out the others.
+//! Invariant: the number of connections is bounded. Pending handshakes have their own limit, so
+//! that they cannot displace established connections.
 
-use std::collections::{HashMap, VecDeque};
-use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -16,13 +13,14 @@ use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::connections::Connections;
+
 const MAX_HANDSHAKES: usize = 128;
-const MAX_CONNECTIONS: usize = 1024;
+pub(crate) const MAX_CONNECTIONS: usize = 1024;
 /// Timeout for the TLS handshake and for reading the headers of each request.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -51,55 +49,23 @@ fn common_name(stream: &TlsStream<TcpStream>) -> Option<String> {
     name.as_str().ok().map(str::to_owned)
 }
 
-/// The tasks that serve open connections, oldest first, with their clients' addresses.
-#[derive(Default)]
-struct Connections(Mutex<Vec<(IpAddr, JoinHandle<()>)>>);
-
-impl Connections {
-    fn add(&self, client: IpAddr, task: JoinHandle<()>) {
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        open.retain(|(_, task)| !task.is_finished());
-        open.push((client, task));
-        if open.len() <= MAX_CONNECTIONS {
-            return;
-        }
-        let mut counts = HashMap::<IpAddr, usize>::new();
-        for (address, _) in &*open {
-            *counts.entry(*address).or_default() += 1;
-        }
-        let most = counts.values().max();
-        if let Some(oldest) = open
-            .iter()
-            .position(|(address, _)| counts.get(address) == most)
-        {
-            open.remove(oldest).1.abort();
-        }
-    }
-}
-
 pub(crate) async fn serve(listener: TcpListener, tls: watch::Receiver<Tls>, app: Router) {
-    let connections = Arc::new(Connections::default());
-    let mut handshakes = VecDeque::<JoinHandle<()>>::new();
+    let connections = Arc::new(Connections::new(MAX_CONNECTIONS));
+    let handshakes = Connections::new(MAX_HANDSHAKES);
     loop {
         let Ok((stream, client)) = listener.accept().await else {
             // Back off, because the process has probably run out of file descriptors.
             sleep(Duration::from_millis(100)).await;
             continue;
         };
-        handshakes.retain(|it| !it.is_finished());
-        if handshakes.len() >= MAX_HANDSHAKES
-            && let Some(oldest) = handshakes.pop_front()
-        {
-            oldest.abort();
-        }
         let tls = tls.borrow().clone();
         let app = app.clone();
         let connections = Arc::clone(&connections);
-        handshakes.push_back(tokio::spawn(async move {
+        handshakes.spawn(client.ip(), async move {
             if let Some(stream) = tls.accept(stream).await {
-                connections.add(client.ip(), tokio::spawn(serve_http(stream, app)));
+                connections.spawn(client.ip(), serve_http(stream, app));
             }
-        }));
+        });
     }
 }
 
@@ -112,29 +78,5 @@ async fn serve_http(stream: TlsStream<TcpStream>, app: Router) {
     let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
     if let Err(error) = connection.with_upgrades().await {
         tracing::debug!(%error, "an HTTPS connection to the hub ended with an error");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_client_with_many_connections_displaces_only_its_own() {
-        let connections = Connections::default();
-        let open = |host: u8| {
-            let task = tokio::spawn(std::future::pending());
-            let handle = task.abort_handle();
-            connections.add([10, 0, 0, host].into(), task);
-            handle
-        };
-        let earlier = open(1);
-        let flood: Vec<_> = (0..2 * MAX_CONNECTIONS).map(|_| open(2)).collect();
-        let later = open(3);
-        while !flood[MAX_CONNECTIONS + 1].is_finished() {
-            tokio::task::yield_now().await;
-        }
-        assert!(!earlier.is_finished() && !later.is_finished());
-        assert_eq!(connections.0.lock().unwrap().len(), MAX_CONNECTIONS);
     }
 }

@@ -30,6 +30,7 @@ pub mod view;
 
 mod access;
 mod certificates;
+mod connections;
 mod console;
 mod context;
 mod controllers;

@@ -161,7 +161,9 @@ async fn dry_run(
         namespace,
         name,
     } = target.address.clone();
-    let client = hub.view.client(&site)?;
+    // A dry run retains all responses until it ends, and the site determines their size.
+    let memory = hub.dry_run_memory.reserve(&site)?;
+    let client = memory.limit(hub.view.client(&site)?);
     target.version = target.version.or_else(|| spec.change.version.clone());
     if let (None, Some(image)) = (&target.version, &spec.change.image) {
         let class = Api::<DatabaseClass>::all(client.clone())

@@ -10,11 +10,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Maximum number of forwarded connections per port.
-const MAX_CONNECTIONS: usize = 1024;
+use crate::connections::Connections;
+use crate::https;
+
+/// Maximum number of forwarded connections per port. The leader sees only this replica's address,
+/// so this replica must be the first to close a connection.
+const MAX_CONNECTIONS: usize = https::MAX_CONNECTIONS / 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client may leave the leader's data unread.
 const WRITE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -27,7 +30,7 @@ pub async fn forward(
     port: u16,
     mut leader: watch::Receiver<Option<String>>,
 ) -> Infallible {
-    let (mut connections, mut connected_to) = (JoinSet::new(), None::<IpAddr>);
+    let (mut connections, mut connected_to) = (Connections::new(MAX_CONNECTIONS), None::<IpAddr>);
     loop {
         let address = leader
             .borrow_and_update()
@@ -36,16 +39,15 @@ pub async fn forward(
         let host = address.as_ref().map(SocketAddr::ip);
         // One failed probe of the leader is no reason to close the tunnels.
         if host.is_some() && host != connected_to {
-            (connections, connected_to) = (JoinSet::new(), host);
+            (connections, connected_to) = (Connections::new(MAX_CONNECTIONS), host);
         }
         tokio::select! {
             Ok(()) = leader.changed() => {}
-            Some(_) = connections.join_next() => {}
             accepted = listener.accept(), if host.is_some() => match (accepted, host) {
-                (Ok((client, _)), Some(host)) if connections.len() < MAX_CONNECTIONS => {
-                    connections.spawn(relay(client, SocketAddr::new(host, port)));
+                (Ok((stream, client)), Some(host)) => {
+                    connections.spawn(client.ip(), relay(stream, SocketAddr::new(host, port)));
                 }
-                // Back off, because the process has too many open connections.
+                // Back off, because the process has probably run out of file descriptors.
                 _ => sleep(Duration::from_millis(100)).await,
             },
             else => std::future::pending::<()>().await,

@@ -29,6 +29,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _, Result};
 
+use crate::class::manifest_problem;
 use crate::members::Inspections;
 pub use report::{Report, STEP};
 
@@ -101,6 +102,11 @@ pub async fn plan(
         report.notes.extend(adoption_note(&claims));
     }
     let mut snapshot = observe(client, database, claims, pods, inspections).await?;
+    let mut images = snapshot.images.iter();
+    if let Some(problem) = images.find_map(|(name, it)| manifest_problem(name, &it.manifest)) {
+        report.refused = vec![problem];
+        return Ok(report);
+    }
     add_quotas(client, &mut snapshot).await?;
     if let ImageFacts::Usable(image) = &snapshot.image {
         report.image = Some(image.pinned.clone());

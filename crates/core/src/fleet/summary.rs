@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::lifecycle::stopping;
 use crate::model::gates;
 
-/// Maximum number of labels, and of settings, in a Database's fleet summary.
+/// Maximum number of labels in a Database's fleet summary.
 const MAX_KEYS: usize = 64;
 /// Maximum number of conditions, and of zones, in a Database's fleet summary.
 const MAX_ITEMS: usize = 16;
@@ -31,9 +31,10 @@ pub fn of(site: &str, database: &Database) -> FleetDatabase {
     let mut entry = from_metadata(site, &database.metadata);
     entry.spec.class_name = short_text(&spec.class_name);
     entry.spec.class_version = class_version(database).map(short_text);
-    let settings = spec.config.iter().take(MAX_KEYS);
-    entry.spec.config = settings
-        .map(|(key, value)| (short_text(key), abbreviate(value)))
+    // A rollout takes a missing setting as unset, so none may be omitted or renamed. The hub marks
+    // a summary that becomes too large as truncated.
+    entry.spec.config = (spec.config.iter())
+        .map(|(key, value)| (sanitize_line(key), abbreviate(value)))
         .collect();
     entry.spec.maintenance_window =
         spec.changes

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use backlot_api::{Database, DatabaseRollout};
+use backlot_api::{Database, DatabaseImage, DatabaseRollout, labels};
 use backlot_hub::settings::Settings;
 use backlot_hub::{meters, rollouts};
 use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::core::v1::ConfigMap;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::world::{World, from, operate, sleep_seconds};
@@ -108,6 +109,55 @@ async fn hub_that_cannot_record_its_status_updates_no_database() {
     sleep_seconds(60).await;
     assert!(!world.connection.writes().is_empty());
     assert_eq!(generations(&world), [1, 1]);
+}
+
+/// Edits the stored DatabaseImage, as a compromised site can.
+fn forge_image(world: &World, edit: impl FnOnce(&mut Value)) {
+    let mut image = json!(world.server.list::<DatabaseImage>("")[0]);
+    edit(&mut image["spec"]["manifest"]);
+    world.server.insert_unchecked::<DatabaseImage>(image);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manifest_that_exceeds_the_limits_of_the_standard_is_not_planned() {
+    let mut world = World::new().await;
+    forge_image(&world, |manifest| {
+        let count = 4_000_000_001_u32;
+        manifest["components"][0]["members"] = json!({"min": 1, "default": count, "max": count});
+        manifest["components"][0]["ids"] = json!({"min": 1, "max": count});
+    });
+    roll_out(&world, &json!({"config": {"greeting": "hi"}}));
+    let summary = run(&mut world).await;
+    assert!(summary.contains("the manifest of image"), "{summary}");
+    assert_eq!(generations(&world), [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_setting_with_a_long_name_is_rolled_out_and_back() {
+    let (mut world, key) = (World::new().await, "long".repeat(25));
+    forge_image(&world, |manifest| {
+        manifest["config"][&key] = manifest["config"]["greeting"].clone();
+    });
+    roll_out(&world, &json!({"config": {key: "hi"}}));
+    let summary = run(&mut world).await;
+    assert!(summary.starts_with("RolledOut: 2 done"), "{summary}");
+    let roll_back = |it: &mut DatabaseRollout| it.spec.rollback = true;
+    world.server.edit("", "it", roll_back).unwrap();
+    run(&mut world).await;
+    assert_eq!(world.orders().spec.config.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_database_that_is_labeled_as_a_temporary_copy_is_reported_as_unchanged() {
+    let mut world = World::new().await;
+    let label = |it: &mut Database| {
+        it.labels_mut().insert(labels::VERIFIES.into(), "x".into());
+    };
+    world.server.edit("shop", "orders", label).unwrap();
+    sleep_seconds(5).await;
+    roll_out(&world, &json!({"config": {"greeting": "hi"}}));
+    let summary = run(&mut world).await;
+    assert!(summary.contains("1 done, 1 unchanged"), "{summary}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -148,6 +148,9 @@ fn sample(inspection: &Inspection, metric: &str) -> Option<f64> {
     }
 }
 
+/// Each panel is a Prometheus query, and the manifest may come from a compromised site.
+const MAX_ENGINE_PANELS: usize = 32;
+
 async fn panels(loaded: &LoadedDatabase) -> Vec<Panel> {
     let common = [
         ("CPU cores", CPU, Unit::Number),
@@ -163,7 +166,8 @@ async fn panels(loaded: &LoadedDatabase) -> Vec<Panel> {
     // The common graphs are still useful if the class is broken.
     let class = Class::of(&loaded.client, &loaded.database).await.ok();
     let metrics = class.and_then(|it| it.manifest.metrics.clone());
-    let of_engine = metrics.into_iter().flat_map(|it| it.panels).map(|mut it| {
+    let declared = metrics.into_iter().flat_map(|it| it.panels);
+    let of_engine = declared.take(MAX_ENGINE_PANELS).map(|mut it| {
         it.title += if it.rate { " per second" } else { "" };
         it
     });

@@ -178,7 +178,6 @@ fn add_targets(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -> Res
         is_in_scope(address)
             && database.spec.class_name == selector.class_name
             && (database.state().truncated || has_labels(database, &selector.label_selector))
-            && !database.labels().contains_key(labels::VERIFIES)
             && (context.may_be_below(database) || context.was_broken_by_earlier_rollout(database))
     });
     let targets = selected.map(|(address, database)| {
@@ -187,7 +186,11 @@ fn add_targets(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -> Res
             uid: database.uid().unwrap_or_default(),
             ..Target::default()
         };
-        if context.was_broken_by_earlier_rollout(database) {
+        if database.labels().contains_key(labels::VERIFIES) {
+            // A tenant can set the label too, so the Database must not be omitted silently.
+            let why = "the label backlot.dev/verifies marks this Database as a temporary copy";
+            target.end(Phase::Unchanged, why);
+        } else if context.was_broken_by_earlier_rollout(database) {
             target.end(Phase::Failed, BROKEN_BY_EARLIER_ROLLOUT);
         }
         target
