@@ -33,7 +33,7 @@ fn operator_manages_only_watched_namespaces() -> Result<()> {
 fn live(watched: [&Fixture; 2], other: &Fixture, profile: &Profile) -> Result<()> {
     let ignored = Database::new(&other.kubectl, "db", profile);
     ignored.create()?;
-    for fixture in watched {
+    for (index, fixture) in watched.into_iter().enumerate() {
         let database = Database::new(&fixture.kubectl, "db", profile);
         database.create()?;
         database.wait_ready(profile.members)?;
@@ -50,7 +50,11 @@ fn live(watched: [&Fixture; 2], other: &Fixture, profile: &Profile) -> Result<()
             abandoned.is_err_and(|error| error.to_string().contains("would keep its last status")),
             "the namespace of a running Database could be removed from watchNamespaces"
         );
-        fixture.clean_up()?;
+        if index == 0 {
+            fixture.clean_up()?;
+        } else {
+            delete_namespace_during_restart(&database)?;
+        }
     }
     // The CRD's default status, which keeps GitOps tools from reporting the Database as healthy.
     let untouched = json!({"conditions": [], "members": 0, "observedGeneration": -1});
@@ -59,6 +63,28 @@ fn live(watched: [&Fixture; 2], other: &Fixture, profile: &Profile) -> Result<()
         status == untouched,
         "a Database in an unwatched namespace was reconciled: {status}"
     );
+    Ok(())
+}
+
+/// The restarted operator has no Role in the namespace, but must remove the Database's finalizer.
+fn delete_namespace_during_restart(database: &Database) -> Result<()> {
+    let (kubectl, namespace) = (&database.kubectl, &database.kubectl.namespace);
+    database.edit(&json!({"deletionPolicy": "Delete"}))?;
+    let has_finalizer = "--for=jsonpath={.metadata.finalizers[0]}";
+    kubectl.run(&["wait", "db", &database.name, has_finalizer, "--timeout=2m"])?;
+    let operator = Kubectl::new("backlot-system");
+    let deployment = "deployment/backlot-operator";
+    let replicas = operator.run(&["get", deployment, "-o", "jsonpath={.spec.replicas}"])?;
+    operator.run(&["scale", deployment, "--replicas=0"])?;
+    let role = "role/backlot-operator-databases";
+    let deleted = kubectl
+        .run(&["delete", "namespace", namespace, "--wait=false"])
+        .and_then(|_| kubectl.run(&["wait", role, "--for=delete", "--timeout=2m"]));
+    operator.run(&["scale", deployment, "--replicas", replicas.trim()])?;
+    deleted?;
+    kubectl.run(&["get", "db", &database.name])?;
+    let namespace = format!("namespace/{namespace}");
+    kubectl.run(&["wait", &namespace, "--for=delete", "--timeout=8m"])?;
     Ok(())
 }
 

@@ -31,6 +31,7 @@ use crate::controllers::class::{ClassController, Inspector};
 use crate::controllers::database::reconcile::{DatabaseController, waits_for_quota};
 use crate::controllers::database_object::ObjectController;
 use crate::controllers::links::LinkController;
+use crate::controllers::namespace_deletion::{self, NamespaceDeletionController};
 use crate::controllers::operation::OperationController;
 use crate::controllers::quota_status::QuotaController;
 use crate::controllers::routes::RouteController;
@@ -132,6 +133,7 @@ pub async fn run_with(
     start_controllers(&operator, &queues, &leadership, &settings, &metrics);
     start_backup_controllers(&operator, &queues, &leadership, &metrics);
     start_quotas(&operator, &queues, &leadership, &metrics);
+    start_namespace_deletion(&operator, &queues, &leadership, scopes, &metrics);
     tokio::spawn(become_ready(Arc::clone(&operator), is_ready));
     tokio::spawn(update_gauges(operator, leadership.subscribe(), metrics));
 
@@ -243,6 +245,23 @@ fn start_quotas(
     let cache = Arc::clone(&operator.caches.quotas);
     let all = move || cache.keys();
     let queue = Arc::clone(&queues.quotas);
+    tokio::spawn(enqueue_all_when_elected(queue, leadership.subscribe(), all));
+}
+
+fn start_namespace_deletion(
+    operator: &Operator<NetworkAgents>,
+    queues: &Queues,
+    leadership: &Leadership,
+    scopes: BTreeSet<String>,
+    metrics: &Arc<Metrics>,
+) {
+    let controller = NamespaceDeletionController {
+        client: operator.client.clone(),
+        namespaces: Arc::clone(&operator.caches.namespaces),
+    };
+    start(controller, 1, &queues.namespaces, leadership, metrics);
+    let all = move || namespace_deletion::keys(&scopes);
+    let queue = Arc::clone(&queues.namespaces);
     tokio::spawn(enqueue_all_when_elected(queue, leadership.subscribe(), all));
 }
 

@@ -87,10 +87,10 @@ rules:
 # finalizer is removed.
 - apiGroups: [backlot.dev]
   resources: [databases]
-  verbs: [get, patch]
+  verbs: [get, list, patch]
 - apiGroups: [backlot.dev]
-  resources: [databaseaccounts, databaseobjects]
-  verbs: [patch]
+  resources: [databaseaccounts, databaseobjects, localdatabaselinks]
+  verbs: [list, patch]
 - apiGroups: [backlot.dev]
   resources: [databaseaccounts/status, databasebackups/status, backupstores/status, databaseobjects/status, databasequotas/status, databases/status, localdatabaselinks/status, databaseoperations/status]
   verbs: [update]

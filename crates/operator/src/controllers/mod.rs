@@ -7,6 +7,7 @@ pub mod class;
 pub mod database;
 pub mod database_object;
 pub mod links;
+pub mod namespace_deletion;
 pub mod operation;
 pub mod quota_status;
 pub mod routes;

@@ -34,6 +34,7 @@ pub struct Queues {
     pub(crate) backups: Arc<Queue>,
     pub(crate) stores: Arc<Queue>,
     pub(crate) quotas: Arc<Queue>,
+    pub(crate) namespaces: Arc<Queue>,
     local_links: Arc<Cache<LocalDatabaseLink>>,
 }
 
@@ -54,6 +55,7 @@ impl Queues {
             local_links: Arc::clone(&caches.local_links),
             quotas: Arc::new(Queue::new(|_| Priority::Urgent)),
             stores: Arc::new(Queue::new(|_| Priority::Urgent)),
+            namespaces: Arc::new(Queue::new(|_| Priority::Urgent)),
         }
     }
 
@@ -71,6 +73,7 @@ impl Queues {
             backups,
             stores,
             quotas,
+            namespaces,
             local_links: _,
         } = self;
         [
@@ -84,6 +87,7 @@ impl Queues {
             backups,
             stores,
             quotas,
+            namespaces,
         ]
         .into_iter()
         .find_map(|queue| queue.running_longer_than(HUNG_AFTER))

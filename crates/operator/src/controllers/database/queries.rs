@@ -14,6 +14,7 @@ use backlot_core::planning::plan::{Plan, working};
 use backlot_core::planning::volume_locality;
 use backlot_kubeio::cache::Key;
 use backlot_kubeio::errors::describe;
+use backlot_kubeio::writes::WriteOutcome;
 use backlot_standard::operation::{
     OperationAction, OperationReport, OperationRequest, OperationState,
 };
@@ -246,8 +247,9 @@ async fn dry_run_rejection(
     }
 }
 
+/// Whether an error of a dry run is unrelated to the pod. An unreachable webhook rejects every pod.
 fn is_inconclusive(status: &Status) -> bool {
-    status.code == 429 || status.code >= 500
+    status.code >= 500 || !WriteOutcome::of_response(status.code, String::new()).is_rejected()
 }
 
 /// Checks by dry run whether Kubernetes would admit the pod of a member that has none.
@@ -258,8 +260,9 @@ async fn is_admitted(client: &Client, namespace: &str, body: &str) -> Observed<b
         Err(error) => return Observed::Unknown(describe(&error)),
     };
     match dry_run_rejection(&pods, &pod).await {
+        Ok(None) => Observed::Known(true),
         Ok(Some(status)) if is_inconclusive(&status) => Observed::Unknown(status.message),
-        Ok(rejection) => Observed::Known(rejection.is_none()),
+        Ok(Some(_)) => Observed::Known(false),
         Err(error) => Observed::Unknown(describe(&error)),
     }
 }
