@@ -110,8 +110,9 @@ where
     K: Conditions + Serialize + DeserializeOwned,
 {
     let message = "the request is not repeated, because this resource was restored from a \
-        namespace backup that was taken while the request was in progress. If the request is \
-        still needed, create a new resource for it";
+        namespace backup that was taken while the request was in progress, or its \
+        backlot.dev/receipt annotation is invalid. If the request is still needed, create a new \
+        resource for it";
     let conditions = [("Complete", "False"), ("Failed", "True")].map(|(kind, status)| {
         json!({"type": kind, "status": status, "reason": Reason::Interrupted, "message": message, "lastTransitionTime": Time(now)})
     });

@@ -9,6 +9,22 @@ fn with(keepers: u32, fronts: u32) -> Value {
     json!({"members": 3, "components": [{"name": "keeper", "members": keepers}, {"name": "front", "members": fronts}]})
 }
 
+#[test]
+fn the_only_member_of_an_optional_component_is_replaced_as_advised() {
+    let mut world = World::ready(Shape::Parts, with(3, 1));
+    world.remove_pod("orders-front-0");
+    world.remove_claim("orders-front-0");
+    world.settle_with_obstacles();
+    let degraded = world.condition("Degraded");
+    let remedy = "set the members of front in spec.components to 0 and then back";
+    assert!(degraded.contains(remedy), "{degraded}");
+    for fronts in [0, 1] {
+        world.edit(with(3, fronts));
+        assert_eq!(world.settle().activities, []);
+    }
+    assert!(world.is_up("orders-front-0"));
+}
+
 fn names(world: &World) -> Vec<String> {
     world
         .members()

@@ -80,6 +80,33 @@ fn the_running_image_blocks_an_upgrade_before_a_member_stops() {
 }
 
 #[test]
+fn members_whose_pods_are_rejected_during_an_upgrade_return_after_the_advised_revert() {
+    let class = |name: &str| json!({"placement": {"priorityClassName": name}});
+    for (lost, steps_between_edits) in [(2, 0), (2, 3), (3, 0), (3, 3)] {
+        let mut image = Shape::Quorum.image();
+        image.verbs.insert(Verb::CanUpgrade);
+        let mut world = World::of(image.clone(), json!({"members": 3}));
+        world.edit(class("old"));
+        world.settle();
+        world.engine.upgrade_check = from(json!({"blockers": ["a collation"]}));
+        world.deleted_priority_classes.insert("old".to_owned());
+        (0..lost).for_each(|it| world.remove_pod(&format!("orders-{it}")));
+        upgrade(&mut world, "none");
+        (0..steps_between_edits).for_each(|_| drop(world.step()));
+        world.edit(class("new"));
+        (0..10).for_each(|_| drop(world.step()));
+        let degraded = world.condition("Degraded");
+        let case = format!("{lost} {steps_between_edits}: {degraded}");
+        assert_eq!(on_new(&world), 0, "{case}");
+        assert!(degraded.contains("spec.version back"), "{case}");
+        world.publish(image);
+        world.edit(json!({"version": "1"}));
+        world.settle();
+        assert!(world.condition("Ready").starts_with("True"), "{case}");
+    }
+}
+
+#[test]
 fn a_check_that_times_out_does_not_keep_a_crashed_member_on_its_version() {
     let mut image = Shape::Quorum.image();
     image.verbs.insert(Verb::CanUpgrade);
@@ -293,6 +320,11 @@ fn outdated_database_reports_the_upgrade_command() {
             json!([version("1", "deprecated"), version("2", "-")]),
             None,
             "False Deprecated",
+        ),
+        (
+            json!([version("0", "-")]),
+            None,
+            "False VersionNotFound: the DatabaseClass no longer lists version 1.",
         ),
     ] {
         let mut class = class(&versions);

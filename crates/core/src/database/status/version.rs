@@ -11,22 +11,37 @@ use crate::planning::desired::Desired;
 use crate::planning::plan::Plan;
 use crate::records::staging;
 
-/// Returns the `UpToDate` condition, or `None` if the class does not exist.
+/// The consequence if a running Database's class or version is removed, as by a Helm rollback.
+const UNRESTORABLE: &str = "The Database keeps running, but a restore with this class and version \
+    is refused";
+
+/// Returns the `UpToDate` condition, or `None` if the state of the class is unknown.
 pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) -> Option<Verdict> {
+    let outdated = |reason: Reason, message: String| verdict("UpToDate", false, reason, message);
+    if let ImageFacts::Refused {
+        reason: Reason::ClassNotFound,
+        ..
+    } = snapshot.image
+    {
+        let name = &snapshot.database.spec.class_name;
+        let message = format!(
+            "DatabaseClass {name} no longer exists. {UNRESTORABLE}. Ask an administrator to \
+             create the class again"
+        );
+        return Some(outdated(Reason::ClassNotFound, message));
+    }
     let class = snapshot.class.as_ref()?;
     let (current, versions) = (&desired.class_version, &class.spec.versions);
     let index = versions.iter().position(|it| it.version == *current);
-    let is_deprecated = index.is_none_or(|index| versions[index].deprecated);
-    let later = &versions[index.map_or(0, |index| index + 1)..];
+    let is_deprecated = index.is_some_and(|index| versions[index].deprecated);
+    let later = &versions[index.map_or(versions.len(), |index| index + 1)..];
     let default = later
         .iter()
         .position(|it| Some(it) == class.spec.default_version());
     let goal = default.or_else(|| later.iter().position(|it| is_deprecated && !it.deprecated));
-    let path =
-        goal.and_then(|goal| first_step(class, desired, &later[index.map_or(goal, |_| 0)..=goal]));
+    let path = goal.and_then(|goal| first_step(class, desired, &later[..=goal]));
     let (name, namespace) = (&desired.name, &desired.namespace);
     let command = path.map(|to| format!(r#"kubectl patch db {name} -n {namespace} --type merge -p '{{"spec":{{"version":"{to}"}}}}'"#));
-    let outdated = |reason: Reason, message: String| verdict("UpToDate", false, reason, message);
     let is_behind = plan.groups.iter().any(|group| {
         group.upgrade.is_some() || group.revisions.iter().any(|it| it.image != desired.image)
     });
@@ -41,6 +56,14 @@ pub(super) fn up_to_date(snapshot: &Snapshot, desired: &Desired, plan: &Plan) ->
             format!(
                 "the update to version {} is in progress",
                 desired.manifest.version
+            ),
+        ),
+        // The order of versions is known only from the class, so no command is safe to suggest.
+        _ if index.is_none() => outdated(
+            Reason::VersionNotFound,
+            format!(
+                "the DatabaseClass no longer lists version {current}. {UNRESTORABLE}. Ask an \
+                 administrator to add the version again, or upgrade to a later one"
             ),
         ),
         Some(command) if is_deprecated => outdated(

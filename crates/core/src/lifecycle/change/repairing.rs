@@ -3,6 +3,7 @@
 
 use backlot_api::Reason;
 use backlot_api::database::{ChangeKind, GroupStatus, MemberRecord, Revision};
+use backlot_standard::changes::release_line;
 use backlot_standard::request::MemberState;
 use backlot_standard::status::EnginePhase;
 use k8s_openapi::api::core::v1::Pod;
@@ -10,11 +11,11 @@ use k8s_openapi::api::core::v1::Pod;
 use super::joining::has_failed;
 use super::misplacement::{Misplacement, node_misplacement};
 use super::turns::describe;
-use super::upgrading::{is_blocked, upgrade_of, why_halted};
+use super::upgrading::{is_blocked, why_halted};
 use crate::lifecycle::adoption::has_older_volume;
 use crate::lifecycle::objects;
 use crate::model::pods;
-use crate::model::reason::working;
+use crate::model::reason::{stuck, working};
 use crate::model::snapshot::{Observed, Question};
 use crate::planning::cluster::{Group, is_coming_up, stays};
 use crate::planning::plan::Plan;
@@ -72,8 +73,8 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
         }
         let is_due = member.revision != group.revision
             && (is_down(member)
-                || may_try_desired_image(group, member, has_updated_another)
-                    && is_admitted_only_if_updated(group, member, plan))
+                || is_admitted_only_if_updated(group, member, plan)
+                    && may_try_desired_image(group, member, has_updated_another, plan))
             && !awaits_node(group, member)
             && why_halted(group).is_none()
             && !is_blocked(group);
@@ -100,20 +101,37 @@ pub(super) fn repair(group: &Group<'_>, next: &mut GroupStatus, plan: &mut Plan)
 
 /// Whether a member that has not failed with its own image may get the desired one. An untested image
 /// reaches only one member. A new release line reaches none, because its data check needs a running
-/// engine.
+/// engine; the remedy is then added to the plan.
 fn may_try_desired_image(
     group: &Group<'_>,
     member: &MemberRecord,
     has_updated_another: bool,
+    plan: &mut Plan,
 ) -> bool {
     let desired = group.desired_revision().map(|it| &it.image);
     let has_image =
         |member: &MemberRecord| group.revision_of(member).map(|it| &it.image) == desired;
     let mut updated = group.record.members.iter().filter(|it| has_image(it));
     let is_first = updated.clone().next().is_none() && !has_updated_another;
-    has_image(member)
-        || updated.any(|it| group.is_running(&it.name))
-        || is_first && upgrade_of(group).is_none()
+    if has_image(member) || updated.any(|it| group.is_running(&it.name)) {
+        return true;
+    }
+    let version = &group.desired.manifest.version;
+    let revision = group.revision_of(member);
+    if revision.is_none_or(|it| release_line(&it.version) == release_line(version)) {
+        return is_first;
+    }
+    // While the other members are healthy, the rolling update decides about this member.
+    let mut others = group.cluster_members().filter(|it| it.name != member.name);
+    if others.any(|it| !group.is_healthy(&it.name)) {
+        let message = format!(
+            "Kubernetes rejects the previous pod of {}, and the upgrade to {version} needs healthy \
+             members. Set spec.version back until they are ready, then upgrade again",
+            member.name
+        );
+        plan.activities.push(stuck(Reason::UpgradeBlocked, message));
+    }
+    false
 }
 
 /// Whether a member has no pod, because Kubernetes rejects its revision, and would admit the

@@ -153,7 +153,15 @@ fn manual_remedy(group: &Group<'_>, lost: &MemberRecord) -> String {
     let lacks_quorum =
         survivors.len() <= all_lost.len() && !survivors.iter().any(|it| group.is_healthy(&it.name));
     let (database, namespace) = (&group.desired.name, &group.desired.namespace);
-    if survivors.is_empty() || lacks_quorum && group.desired.manifest.membership.quorum {
+    let component = &group.record.component;
+    let is_optional_pool =
+        group.component.declared.members.min == 0 && group.desired.root(component) != component;
+    if survivors.is_empty() && is_optional_pool {
+        format!(
+            "set the members of {component} in spec.components to 0 and then back. Data that only \
+             {component} held is then lost, and must be restored from a backup"
+        )
+    } else if survivors.is_empty() || lacks_quorum && group.desired.manifest.membership.quorum {
         "restore a backup into a new Database".to_owned()
     } else if lacks_quorum && group.record.lease_milliseconds.is_some() {
         "create a DatabaseOperation with spec.recoverQuorum".to_owned()

@@ -72,8 +72,9 @@ pub(super) fn choose(snapshot: &Snapshot) -> Result<(&UsableImage, Option<Activi
             Some(image) => Err(refuse(
                 Reason::ImageNotInspected,
                 format!(
-                    "the Database's current image {image} is being inspected again. Spec changes \
-                     are applied when the inspection completes"
+                    "the Database's current image {image} must be inspected again, before its \
+                     members start or spec changes are applied. If this persists, check that the \
+                     image can still be pulled, and add it to the DatabaseClass as a version"
                 ),
             )),
             None => Ok((target, None)),
