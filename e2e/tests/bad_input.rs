@@ -116,7 +116,19 @@ fn api_server_rejects_invalid_specs() -> Result<()> {
         "{rejection}"
     );
     fixture.kubectl.run(&["delete", "database", "unknown"])?;
+    null_does_not_block_later_writes(&fixture)?;
     fixture.clean_up()
+}
+
+/// A Helm template produces `null` for an empty value. If Kubernetes stored it, the rule that makes
+/// the spec immutable would reject every write.
+fn null_does_not_block_later_writes(fixture: &Fixture) -> Result<()> {
+    let backup = json!({"apiVersion": "backlot.dev/v1beta1", "kind": "DatabaseBackup",
+        "metadata": {"name": "templated"}, "spec": {"databaseName": "unknown", "storeName": null}});
+    let kubectl = &fixture.kubectl;
+    kubectl.run_with(&["create", "-f", "-"], &backup.to_string())?;
+    kubectl.run(&["label", "databasebackup", "templated", "team=shop"])?;
+    Ok(())
 }
 
 #[test]

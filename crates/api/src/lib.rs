@@ -85,6 +85,7 @@ pub fn definitions() -> Vec<CustomResourceDefinition> {
         schema::default_observed_generation(definition);
         schema::prune_null_enums(definition);
         schema::allow_emptied_fields(definition);
+        schema::prune_nulls_in_immutable_fields(definition);
     }
     definitions
 }

@@ -171,7 +171,6 @@ pub struct Selector {
     pub namespaces: Vec<String>,
     /// Selects Databases by label. Defaults to all Databases.
     #[serde(default, skip_serializing_if = "selects_everything")]
-    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "label_selector_schema")]
     pub label_selector: LabelSelector,
     /// Selects only Databases whose engine version is lower than this one, for example "4.1.2".
@@ -195,7 +194,6 @@ pub struct Change {
     pub image: Option<String>,
     /// Settings to merge into `spec.config`. Other settings are unchanged.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "crate::schema::settings")]
     pub config: BTreeMap<String, Scalar>,
 }
@@ -210,7 +208,6 @@ pub struct Canaries {
     /// Restricts the canaries to Databases with matching labels. By default any selected Database
     /// can be a canary.
     #[serde(default, skip_serializing_if = "selects_everything")]
-    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "label_selector_schema")]
     pub label_selector: LabelSelector,
     /// Pauses the rollout after the canaries until this is set to false. Defaults to false.
@@ -372,7 +369,7 @@ pub enum Phase {
     Pending,
     /// The change is in effect.
     Done,
-    /// The Database needs no change or was deleted.
+    /// The Database needs no change, was deleted, or is a temporary copy.
     Unchanged,
 }
 

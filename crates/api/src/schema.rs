@@ -116,53 +116,56 @@ pub fn patterns(_: &mut SchemaGenerator) -> Schema {
 /// empty values. Kubernetes keeps `null` in a `nullable` field, and then rejects it as a value that
 /// the enum lacks. Server-side apply rejects `null` in an enum field with any schema.
 pub fn prune_null_enums(definition: &mut CustomResourceDefinition) {
-    fn visit(schema: &mut JSONSchemaProps) {
-        if schema.enum_.is_some() {
-            schema.nullable = None;
-        }
-        if let Some(fields) = &mut schema.properties {
-            fields.values_mut().for_each(visit);
-        }
-        if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
-            visit(item);
-        }
-        if let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut schema.additional_properties {
-            visit(value);
-        }
+    for root in roots(definition) {
+        visit(root, &|schema| {
+            if schema.enum_.is_some() {
+                schema.nullable = None;
+            }
+        });
     }
-    let versions = definition.spec.versions.iter_mut();
-    versions
-        .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
-        .for_each(visit);
+}
+
+/// Makes Kubernetes treat `null` as unset inside a field that a rule compares with `oldSelf`. In
+/// CEL, an object with a `null` property does not equal itself, so the rule would reject every later
+/// write, including those of the status and of finalizers.
+pub fn prune_nulls_in_immutable_fields(definition: &mut CustomResourceDefinition) {
+    for root in roots(definition) {
+        visit(root, &|schema| {
+            let rules = schema.x_kubernetes_validations.clone().unwrap_or_default();
+            let comparisons = rules
+                .iter()
+                .flat_map(|it| it.rule.split("== oldSelf").skip(1));
+            for rest in comparisons {
+                let path = rest.split([' ', ')']).next().unwrap_or_default();
+                let mut names = path.split('.').skip(1);
+                let compared = names.try_fold(&mut *schema, |parent, name| {
+                    parent.properties.as_mut()?.get_mut(name)
+                });
+                for field in compared.into_iter().flat_map(children) {
+                    visit(field, &|it| it.nullable = None);
+                }
+            }
+        });
+    }
 }
 
 /// Lets a server-side apply empty an optional object or keyed list of a spec, as in `config: {}`.
 /// Kubernetes turns the emptied field into `null`, and would then reject it
 /// (kubernetes/kubernetes#135841). Each such field must be an `Option` or use [`null_as_default`].
 pub fn allow_emptied_fields(definition: &mut CustomResourceDefinition) {
-    fn visit(schema: &mut JSONSchemaProps) {
-        for (name, field) in schema.properties.iter_mut().flatten() {
-            let is_required = schema.required.iter().flatten().any(|it| it == name);
-            let is_merged = field.type_.as_deref() == Some("object")
-                || matches!(field.x_kubernetes_list_type.as_deref(), Some("map" | "set"));
-            // Kubernetes replaces `null` with the default, but only in a field that is not nullable.
-            if is_merged && !is_required && field.default.is_none() {
-                field.nullable = Some(true);
+    for spec in roots(definition).filter_map(|root| root.properties.as_mut()?.get_mut("spec")) {
+        visit(spec, &|schema| {
+            for (name, field) in schema.properties.iter_mut().flatten() {
+                let is_required = schema.required.iter().flatten().any(|it| it == name);
+                let is_merged = field.type_.as_deref() == Some("object")
+                    || matches!(field.x_kubernetes_list_type.as_deref(), Some("map" | "set"));
+                // Kubernetes replaces `null` with the default, unless the field is nullable.
+                if is_merged && !is_required && field.default.is_none() {
+                    field.nullable = Some(true);
+                }
             }
-            visit(field);
-        }
-        if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
-            visit(item);
-        }
-        if let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut schema.additional_properties {
-            visit(value);
-        }
+        });
     }
-    let specs = definition.spec.versions.iter_mut().filter_map(|version| {
-        let root = version.schema.as_mut()?.open_api_v3_schema.as_mut()?;
-        root.properties.as_mut()?.get_mut("spec")
-    });
-    specs.for_each(visit);
 }
 
 /// Deserializes `null` like an absent field. See [`allow_emptied_fields`].
@@ -179,8 +182,7 @@ where
 
 /// Defaults `status.observedGeneration` to -1. kstatus reports an object without it as healthy.
 pub fn default_observed_generation(definition: &mut CustomResourceDefinition) {
-    let statuses = definition.spec.versions.iter_mut().filter_map(|version| {
-        let root = version.schema.as_mut()?.open_api_v3_schema.as_mut()?;
+    let statuses = roots(definition).filter_map(|root| {
         let status = root.properties.as_mut()?.get_mut("status")?;
         // A status without conditions is informational, so GitOps tools must not wait for it.
         let has_conditions = status.properties.as_ref()?.contains_key("conditions");
@@ -192,5 +194,32 @@ pub fn default_observed_generation(definition: &mut CustomResourceDefinition) {
         if let Some(field) = fields.and_then(|it| it.get_mut("observedGeneration")) {
             field.default = Some(JSON(json!(-1)));
         }
+    }
+}
+
+/// Returns the schema of each version.
+fn roots(definition: &mut CustomResourceDefinition) -> impl Iterator<Item = &mut JSONSchemaProps> {
+    let versions = definition.spec.versions.iter_mut();
+    versions.filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
+}
+
+/// Returns the schemas of an object's properties, a list's items or a map's values.
+fn children(schema: &mut JSONSchemaProps) -> Vec<&mut JSONSchemaProps> {
+    let properties = schema.properties.iter_mut().flatten();
+    let mut all: Vec<_> = properties.map(|(_, property)| property).collect();
+    if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
+        all.push(item);
+    }
+    if let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut schema.additional_properties {
+        all.push(value);
+    }
+    all
+}
+
+/// Applies `edit` to `schema` and to every schema inside it.
+fn visit(schema: &mut JSONSchemaProps, edit: &impl Fn(&mut JSONSchemaProps)) {
+    edit(schema);
+    for child in children(schema) {
+        visit(child, edit);
     }
 }

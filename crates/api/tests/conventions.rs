@@ -120,6 +120,22 @@ fn null_in_a_nullable_field_of_a_spec_is_decoded_like_an_absent_field() {
 }
 
 #[test]
+fn immutable_objects_cannot_contain_null() {
+    let immutable = [
+        "Database.spec.restoreFrom.",
+        "DatabaseBackup.spec.",
+        "DatabaseLink.spec.source.",
+        "DatabaseOperation.spec.restore.",
+        "DatabaseOperation.spec.switchover.",
+        "DatabaseRollout.spec.change.",
+        "DatabaseRollout.spec.selector.",
+    ];
+    assert_all(|path, schema| {
+        schema["nullable"].is_null() || !immutable.iter().any(|it| path.starts_with(it))
+    });
+}
+
+#[test]
 fn enums_are_not_nullable_so_that_kubernetes_prunes_null() {
     assert_all(|_, schema| schema["enum"].is_null() || schema["nullable"].is_null());
 }

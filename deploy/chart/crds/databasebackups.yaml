@@ -64,13 +64,11 @@ spec:
                 description: Name of the destination BackupStore. Defaults to the Database's store. Only allowed if `method` is Store.
                 maxLength: 63
                 minLength: 1
-                nullable: true
                 type: string
               volumeSnapshotClassName:
                 description: Name of a VolumeSnapshotClass that a BackupStore allows for this namespace. Required if `method` is VolumeSnapshot, and not allowed otherwise.
                 maxLength: 253
                 minLength: 1
-                nullable: true
                 type: string
             required:
             - databaseName

@@ -96,19 +96,16 @@ spec:
                     description: The Database's `status.clusterUid`. Required with `member`.
                     maxLength: 63
                     minLength: 1
-                    nullable: true
                     type: string
                   epoch:
                     description: The Database's `status.groups[].epoch`. Required with `member`. Every election changes the epoch, so the operation is refused if it is applied again during a later outage.
                     format: int64
                     minimum: 0.0
-                    nullable: true
                     type: integer
                   member:
                     description: 'Last resort: all other members discard their data, even if it is newer, and copy the data of this member. It becomes the leader without an election. Requires `clusterUid` and `epoch`.'
                     maxLength: 63
                     minLength: 1
-                    nullable: true
                     type: string
                 required:
                 - acceptDataLoss
@@ -136,7 +133,6 @@ spec:
                 properties:
                   acknowledgeClientRestart:
                     description: 'Confirms that you will restart the applications after the restore. Defaults to false. Required for engines whose clients reject an older state of the cluster: such a client can stop working until it is restarted.'
-                    nullable: true
                     type: boolean
                   clusterUid:
                     description: Confirms that the current data is to be replaced. Must equal the Database's `status.clusterUid`. The restore changes that UID, so applying the same manifest again does not restore a second time.
@@ -150,7 +146,6 @@ spec:
                         description: Name or snapshot ID of the backup to restore. The log is replayed only if `targetTime` or `targetPosition` is set. Mutually exclusive with `volumeSnapshotName`.
                         maxLength: 253
                         minLength: 1
-                        nullable: true
                         type: string
                       databaseName:
                         description: Source Database, as `name` in this namespace or as `namespace/name`. It does not need to exist. Another namespace requires an entry in the store's `spec.restoreGrants`.
@@ -162,13 +157,11 @@ spec:
                         description: Name of a masking image in the store's `spec.masks`. Clients receive no endpoints or credentials until it has completed. Not allowed for in-place restores.
                         maxLength: 63
                         minLength: 1
-                        nullable: true
                         type: string
                       maskStatements:
                         description: Statements that mask personal data, for example in SQL. They run on the restored data before clients can connect. Requires support by the database image. Not allowed for in-place restores.
                         maxLength: 16384
                         minLength: 1
-                        nullable: true
                         type: string
                       storeName:
                         description: Name of the BackupStore that contains the backup.
@@ -179,20 +172,17 @@ spec:
                         description: Position in the engine's log, such as an LSN. The log is replayed up to, but excluding, this position. Requires `backupName`. `targetTime` then only limits how much of the log is downloaded, and must be later than the position.
                         maxLength: 64
                         minLength: 1
-                        nullable: true
                         pattern: ^[-0-9A-Za-z./:_]+$
                         type: string
                       targetTime:
                         description: Target of point-in-time recovery in RFC 3339 format, for example "2026-12-17T03:10:00Z". Without an archived log, the latest backup before this time is restored.
                         format: date-time
                         maxLength: 40
-                        nullable: true
                         type: string
                       volumeSnapshotName:
                         description: Name of a VolumeSnapshot in this namespace that a DatabaseBackup created. The archived log is replayed only if `targetTime` is set. Mutually exclusive with `backupName`.
                         maxLength: 253
                         minLength: 1
-                        nullable: true
                         type: string
                     required:
                     - databaseName
@@ -216,7 +206,6 @@ spec:
                     description: Name of the member to promote, for example `orders-1`. Defaults to the most up-to-date follower.
                     maxLength: 63
                     minLength: 1
-                    nullable: true
                     type: string
                 type: object
             required:

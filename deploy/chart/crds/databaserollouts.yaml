@@ -110,7 +110,6 @@ spec:
                       x-kubernetes-int-or-string: true
                     description: Settings to merge into `spec.config`. Other settings are unchanged.
                     maxProperties: 128
-                    nullable: true
                     type: object
                     x-kubernetes-validations:
                     - message: setting names must have at most 200 characters
@@ -119,13 +118,11 @@ spec:
                     description: An image reference or a `sha256:` digest. Each Database is set to the version under which its site's DatabaseClass offers this image.
                     maxLength: 512
                     minLength: 1
-                    nullable: true
                     type: string
                   version:
                     description: A version offered by the DatabaseClass. Mutually exclusive with `image`.
                     maxLength: 63
                     minLength: 1
-                    nullable: true
                     type: string
                 type: object
                 x-kubernetes-validations:
@@ -221,7 +218,6 @@ spec:
                     type: string
                   labelSelector:
                     description: Selects Databases by label. Defaults to all Databases.
-                    nullable: true
                     properties:
                       matchExpressions:
                         description: Label requirements, all of which a Database must meet.
@@ -262,7 +258,6 @@ spec:
                           type: string
                         description: Labels that a Database must have.
                         maxProperties: 32
-                        nullable: true
                         type: object
                     type: object
                     x-kubernetes-map-type: atomic
@@ -287,7 +282,6 @@ spec:
                   versionBelow:
                     description: Selects only Databases whose engine version is lower than this one, for example "4.1.2".
                     maxLength: 32
-                    nullable: true
                     pattern: ^[0-9]{1,9}(\.[0-9]{1,9})*$
                     type: string
                 required:

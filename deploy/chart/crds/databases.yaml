@@ -723,7 +723,6 @@ spec:
                     description: Name or snapshot ID of the backup to restore. The log is replayed only if `targetTime` or `targetPosition` is set. Mutually exclusive with `volumeSnapshotName`.
                     maxLength: 253
                     minLength: 1
-                    nullable: true
                     type: string
                   databaseName:
                     description: Source Database, as `name` in this namespace or as `namespace/name`. It does not need to exist. Another namespace requires an entry in the store's `spec.restoreGrants`.
@@ -735,13 +734,11 @@ spec:
                     description: Name of a masking image in the store's `spec.masks`. Clients receive no endpoints or credentials until it has completed. Not allowed for in-place restores.
                     maxLength: 63
                     minLength: 1
-                    nullable: true
                     type: string
                   maskStatements:
                     description: Statements that mask personal data, for example in SQL. They run on the restored data before clients can connect. Requires support by the database image. Not allowed for in-place restores.
                     maxLength: 16384
                     minLength: 1
-                    nullable: true
                     type: string
                   storeName:
                     description: Name of the BackupStore that contains the backup.
@@ -752,20 +749,17 @@ spec:
                     description: Position in the engine's log, such as an LSN. The log is replayed up to, but excluding, this position. Requires `backupName`. `targetTime` then only limits how much of the log is downloaded, and must be later than the position.
                     maxLength: 64
                     minLength: 1
-                    nullable: true
                     pattern: ^[-0-9A-Za-z./:_]+$
                     type: string
                   targetTime:
                     description: Target of point-in-time recovery in RFC 3339 format, for example "2026-12-17T03:10:00Z". Without an archived log, the latest backup before this time is restored.
                     format: date-time
                     maxLength: 40
-                    nullable: true
                     type: string
                   volumeSnapshotName:
                     description: Name of a VolumeSnapshot in this namespace that a DatabaseBackup created. The archived log is replayed only if `targetTime` is set. Mutually exclusive with `backupName`.
                     maxLength: 253
                     minLength: 1
-                    nullable: true
                     type: string
                 required:
                 - databaseName
