@@ -77,6 +77,7 @@ pub async fn run(client: Client, arguments: Arguments) -> Result<()> {
         ),
         authenticator: Authenticator::Loopback(loopback),
         prometheus,
+        memory: std::sync::Arc::default(),
     });
     tokio::select! {
         served = axum::serve(listener, app) => Ok(served?),

@@ -76,8 +76,8 @@ impl Class {
 pub(crate) fn manifest_problem(image: &str, manifest: &Manifest) -> Option<String> {
     let problem = manifest.check().into_iter().next()?;
     Some(format!(
-        "the manifest of image {image} is invalid: {problem}. Check that the operator is not newer \
-         than this client"
+        "the manifest of image {image} is invalid: {problem}. Upgrade kubectl-backlot or the hub to \
+         the operator's version. If the versions match, check the DatabaseImage"
     ))
 }
 

@@ -29,6 +29,8 @@ pub struct Console {
     pub authenticator: Authenticator,
     /// The source of graphs. Without it, graphs show only the values since the page was opened.
     pub prometheus: Option<Prometheus>,
+    /// The memory for open requests. Other parts of the process may share it.
+    pub memory: Arc<MemoryBudget>,
 }
 
 /// A request extension through which the router keeps a request's memory reserved for its response.

@@ -17,6 +17,7 @@
 //!     backend: Cluster::start(own, vec![], "backlot-system".to_owned()),
 //!     authenticator: Authenticator::tokens(anonymous),
 //!     prometheus: None,
+//!     memory: Default::default(),
 //! });
 //! # }
 //! ```

@@ -84,7 +84,10 @@ pub fn app(console: Console) -> Router {
     }
     router
         .fallback(async || Failure::not_found())
-        .layer(from_fn_with_state(Arc::default(), limit_memory))
+        .layer(from_fn_with_state(
+            Arc::clone(&console.memory),
+            limit_memory,
+        ))
         .layer(from_fn(guard))
         .layer(DefaultBodyLimit::max(64 << 10))
         .with_state(Arc::new(console))

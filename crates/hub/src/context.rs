@@ -23,8 +23,8 @@ pub struct Hub {
     pub(crate) limiter: RequestLimiter,
     /// Limits the number of concurrent access reviews.
     pub(crate) reviews: Semaphore,
-    /// Limits the memory of the dry runs of rollouts. Each site is a tenant.
-    pub(crate) dry_run_memory: Arc<MemoryBudget>,
+    /// The memory for the console's requests and for the dry runs of rollouts.
+    pub(crate) memory: Arc<MemoryBudget>,
 }
 
 impl Hub {
@@ -36,7 +36,7 @@ impl Hub {
             metrics: Metrics::default(),
             limiter: RequestLimiter::new(MAX_REQUESTS_PER_USER),
             reviews: Semaphore::new(32),
-            dry_run_memory: Arc::default(),
+            memory: Arc::default(),
         }
     }
 }

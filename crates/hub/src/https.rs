@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::connections::Connections;
+use crate::connections::{Connections, Evict};
 
 const MAX_HANDSHAKES: usize = 128;
 pub(crate) const MAX_CONNECTIONS: usize = 1024;
@@ -50,8 +50,8 @@ fn common_name(stream: &TlsStream<TcpStream>) -> Option<String> {
 }
 
 pub(crate) async fn serve(listener: TcpListener, tls: watch::Receiver<Tls>, app: Router) {
-    let connections = Arc::new(Connections::new(MAX_CONNECTIONS));
-    let handshakes = Connections::new(MAX_HANDSHAKES);
+    let connections = Arc::new(Connections::new(MAX_CONNECTIONS, Evict::Oldest));
+    let handshakes = Connections::new(MAX_HANDSHAKES, Evict::Oldest);
     loop {
         let Ok((stream, client)) = listener.accept().await else {
             // Back off, because the process has probably run out of file descriptors.

@@ -162,7 +162,7 @@ async fn dry_run(
         name,
     } = target.address.clone();
     // A dry run retains all responses until it ends, and the site determines their size.
-    let memory = hub.dry_run_memory.reserve(&site)?;
+    let memory = hub.memory.reserve(&format!("rollouts at {site}"))?;
     let client = memory.limit(hub.view.client(&site)?);
     target.version = target.version.or_else(|| spec.change.version.clone());
     if let (None, Some(image)) = (&target.version, &spec.change.image) {

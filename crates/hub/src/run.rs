@@ -10,6 +10,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::get;
 use backlot_console::cluster::Cluster;
+use backlot_console::memory::MemoryBudget;
 use backlot_console::{Authenticator, Backend, Console, Prometheus};
 use backlot_kubeio::deadline::with_deadlines;
 use backlot_kubeio::leadership::{Leadership, SeenEpoch};
@@ -116,7 +117,12 @@ async fn stand_by_then_lead(
     let (rollouts, links) = (rollouts::start(&hub), links::start(&hub));
     tokio::spawn(https::serve(api_listener, tls.front_proxy, api::app(&hub)));
     if settings.console {
-        let console = console(hub.clone(), config, settings.prometheus)?;
+        let console = console(
+            hub.clone(),
+            Arc::clone(&hub.memory),
+            config,
+            settings.prometheus,
+        )?;
         tokio::spawn(https::serve(console_listener, tls.public, console));
     }
     let metrics = move || hub.metrics.text(&hub.view, &rollouts.all(), &links.all());
@@ -163,7 +169,7 @@ pub async fn run_console(config: Config, settings: ConsoleSettings) -> Result<()
         settings.namespaces,
         config.default_namespace.clone(),
     );
-    let console = console(backend, config, settings.prometheus)?;
+    let console = console(backend, Arc::default(), config, settings.prometheus)?;
     tokio::spawn(https::serve(listen(CONSOLE_PORT).await?, tls, console));
     let plain = Router::new().route("/healthz", get("ok"));
     Ok(axum::serve(listen(METRICS_PORT).await?, plain).await?)
@@ -171,6 +177,7 @@ pub async fn run_console(config: Config, settings: ConsoleSettings) -> Result<()
 
 fn console(
     backend: Arc<dyn Backend>,
+    memory: Arc<MemoryBudget>,
     mut config: Config,
     prometheus: PrometheusSettings,
 ) -> Result<Router> {
@@ -184,6 +191,7 @@ fn console(
         backend,
         authenticator: Authenticator::tokens(sites::limits::for_requests(config.try_into()?)),
         prometheus: prometheus.transpose()?,
+        memory,
     }))
 }
 

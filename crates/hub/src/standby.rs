@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::connections::Connections;
+use crate::connections::{Connections, Evict};
 use crate::https;
 
 /// Maximum number of forwarded connections per port. The leader sees only this replica's address,
@@ -30,7 +30,10 @@ pub async fn forward(
     port: u16,
     mut leader: watch::Receiver<Option<String>>,
 ) -> Infallible {
-    let (mut connections, mut connected_to) = (Connections::new(MAX_CONNECTIONS), None::<IpAddr>);
+    let (mut connections, mut connected_to) = (
+        Connections::new(MAX_CONNECTIONS, Evict::Newest),
+        None::<IpAddr>,
+    );
     loop {
         let address = leader
             .borrow_and_update()
@@ -39,7 +42,7 @@ pub async fn forward(
         let host = address.as_ref().map(SocketAddr::ip);
         // One failed probe of the leader is no reason to close the tunnels.
         if host.is_some() && host != connected_to {
-            (connections, connected_to) = (Connections::new(MAX_CONNECTIONS), host);
+            (connections, connected_to) = (Connections::new(MAX_CONNECTIONS, Evict::Newest), host);
         }
         tokio::select! {
             Ok(()) = leader.changed() => {}

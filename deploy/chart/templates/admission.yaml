@@ -38,7 +38,7 @@ spec:
       - operations: [UPDATE]
         apiGroups: [backlot.dev]
         apiVersions: ["*"]
-        resources: [databaseaccounts, databaseobjects, databaseoperations]
+        resources: [databaseaccounts, databaseobjects, databaseoperations, localdatabaselinks]
   variables:
     # The old and new state of a changed object that belongs to a user or to a storage driver.
     - name: foreign
@@ -99,7 +99,8 @@ spec:
       # A webhook that adds defaults must not block the removal of a finalizer.
       expression: >-
         size(variables.volumes) > 0 || variables.foreign.all(change, change.was.spec == change.is.spec ||
-          has(change.was.metadata.deletionTimestamp) && change.was.spec.?deletionPolicy == change.is.spec.?deletionPolicy)
+          has(change.was.metadata.deletionTimestamp) && request.resource.resource != 'localdatabaselinks' &&
+            change.was.spec.?deletionPolicy == change.is.spec.?deletionPolicy)
     - message: The operator may change only the reclaim policy of volumes.
       expression: >-
         variables.volumes.all(volume, [volume.was.spec, volume.is.spec].all(spec,

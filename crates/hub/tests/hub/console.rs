@@ -50,6 +50,7 @@ fn console(backend: Arc<dyn Backend>, authenticator: Authenticator) -> Router {
         backend,
         authenticator,
         prometheus: None,
+        memory: Arc::default(),
     })
 }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::iter;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use futures::StreamExt;
 use kube::api::Api;
@@ -395,7 +396,8 @@ pub async fn run_watch<K>(
     K: Resource + Clone + PartialEq + DeserializeOwned + Debug + Send + Sync + 'static,
 {
     let config = config.timeout(WATCH_SECONDS).page_size(PAGE_SIZE);
-    let mut stream = std::pin::pin!(watch(api, config).default_backoff());
+    let start = || Box::pin(watch(api.clone(), config.clone()).default_backoff());
+    let mut stream = start();
     while let Some(event) = stream.next().await {
         match event.map(|event| decode_event(&cache, event)) {
             Ok(Some(event)) => cache
@@ -413,9 +415,24 @@ pub async fn run_watch<K>(
                 );
                 if is_refusal(&error) {
                     cache.mark_rejected(&scope);
+                } else if is_watch_forbidden(&error) {
+                    // In a deleted namespace, only a list can still show that objects are gone.
+                    tokio::time::sleep(RELIST_DELAY).await;
+                    stream = start();
                 }
             }
         }
+    }
+}
+
+/// Time until a kind is listed again, if it may be listed but not watched.
+const RELIST_DELAY: Duration = Duration::from_secs(30);
+
+fn is_watch_forbidden(error: &watcher::Error) -> bool {
+    match error {
+        watcher::Error::WatchStartFailed(kube::Error::Api(status))
+        | watcher::Error::WatchError(status) => status.is_forbidden(),
+        _ => false,
     }
 }
 

@@ -1,12 +1,15 @@
-//! An object that cannot be decoded must not stop a list or a watch.
+//! A cache stays current despite objects that cannot be decoded, or a watch that is forbidden.
 
 use std::time::Duration;
 
 use backlot_kubeio::cache::{self, Cache, Grouping, Key, Rules};
+use backlot_kubeio::deadline::is_watch;
 use backlot_testkit::api_server::ApiServer;
+use backlot_testkit::fault::{Fault, When};
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::Api;
+use kube::client::Body;
 use kube::runtime::watcher::Config;
+use kube::{Api, Client};
 use serde_json::{Value, json};
 
 /// Returns JSON that is nested beyond the limit of a recursive parser.
@@ -60,4 +63,34 @@ async fn deeply_nested_objects_stop_neither_list_nor_watch() {
     assert_eq!(names().await, ["a", "c", "d", "f"]);
     let read = cache.all().remove(0);
     assert_eq!(read.data, Some([("a".to_owned(), "1".to_owned())].into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kind_that_cannot_be_watched_is_listed_again() {
+    let server = ApiServer::new();
+    server.insert_unchecked::<ConfigMap>(object("a", &json!({})));
+    let (lists, watches) = (server.client(), server.connect());
+    let always = When::Matching {
+        method: None,
+        path: String::new(),
+        times: u64::MAX,
+    };
+    watches.inject(always, Fault::Forbidden);
+    let service = tower::service_fn(move |request: http::Request<Body>| {
+        let client = if is_watch(&request) {
+            watches.client()
+        } else {
+            lists.clone()
+        };
+        async move { client.send(request).await }
+    });
+    let api = Api::all(Client::new(service, "default"));
+    let cache = Cache::<ConfigMap>::new(Rules::new(Grouping::Own));
+    let (scope, config) = (String::new(), Config::default());
+    tokio::spawn(cache::run_watch(api, scope, config, cache.clone(), |_| {}));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(cache.keys().len(), 1);
+    server.delete::<ConfigMap>("default", "a", None).unwrap();
+    tokio::time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(cache.keys(), []);
 }

@@ -170,8 +170,8 @@ impl Default for Caches {
 
 impl Caches {
     /// Whether controllers can start: cluster-scoped kinds are listed, every watched namespace in
-    /// `scopes` is either listed or forbidden, and at least one is listed. An empty string means
-    /// all namespaces.
+    /// `scopes` is either listed or forbidden, and at least one is listed or being deleted. An empty
+    /// string means all namespaces.
     pub fn are_ready(&self, scopes: &BTreeSet<String>) -> bool {
         let global = [
             self.images.first_list(""),
@@ -181,9 +181,16 @@ impl Caches {
         let is_decided = |scope: &String| {
             self.has_listed(scope) || self.first_lists(scope).contains(&FirstList::Refused)
         };
+        // Its Role is gone, but its objects may still have the operator's finalizers.
+        let is_terminating = |scope: &String| {
+            let namespace = self.namespaces.get(&Key::global(scope));
+            namespace.is_some_and(|it| it.metadata.deletion_timestamp.is_some())
+        };
         global == [FirstList::Complete; 3]
             && scopes.iter().all(is_decided)
-            && scopes.iter().any(|scope| self.has_listed(scope))
+            && scopes
+                .iter()
+                .any(|scope| self.has_listed(scope) || is_terminating(scope))
     }
 
     /// Whether Databases and their objects have been listed for a namespace. Nothing in the

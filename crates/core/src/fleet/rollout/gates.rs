@@ -275,10 +275,15 @@ fn has_pending_site(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Op
     ))
 }
 
+/// The message of a target that a rollout never changes.
+pub(super) const TEMPORARY_COPY: &str =
+    "the label backlot.dev/verifies marks this Database as a temporary copy";
+
 /// Blocks an empty rollout. After a typo in the selector, `Complete` would wrongly suggest that all
 /// Databases were updated.
 fn nothing_is_selected(context: &Context<'_>, status: &DatabaseRolloutStatus) -> Option<Activity> {
     let message = "spec.selector matches no Database; check kubectl backlot fleet, and recreate the DatabaseRollout";
-    (status.targets.is_empty() && !context.spec.rollback)
+    let is_temporary = |it: &Target| it.message.as_deref() == Some(TEMPORARY_COPY);
+    (status.targets.iter().all(is_temporary) && !context.spec.rollback)
         .then(|| stuck(Reason::NothingSelected, message))
 }

@@ -188,8 +188,7 @@ fn add_targets(context: &Context<'_>, status: &mut DatabaseRolloutStatus) -> Res
         };
         if database.labels().contains_key(labels::VERIFIES) {
             // A tenant can set the label too, so the Database must not be omitted silently.
-            let why = "the label backlot.dev/verifies marks this Database as a temporary copy";
-            target.end(Phase::Unchanged, why);
+            target.end(Phase::Unchanged, gates::TEMPORARY_COPY);
         } else if context.was_broken_by_earlier_rollout(database) {
             target.end(Phase::Failed, BROKEN_BY_EARLIER_ROLLOUT);
         }
