@@ -208,6 +208,7 @@ pub struct Canaries {
     /// Restricts the canaries to Databases with matching labels. By default any selected Database
     /// can be a canary.
     #[serde(default, skip_serializing_if = "selects_everything")]
+    #[serde(deserialize_with = "crate::schema::null_as_default")]
     #[schemars(schema_with = "label_selector_schema")]
     pub label_selector: LabelSelector,
     /// Pauses the rollout after the canaries until this is set to false. Defaults to false.
