@@ -65,8 +65,8 @@ fn enum_values_are_pascal_case() {
 }
 
 /// Deserializes a spec, and returns it in normalized form or the error.
-fn decode_spec(kind: &str, spec: Value) -> Result<Value, String> {
-    fn decode<K: DeserializeOwned + Serialize>(spec: Value) -> Result<Value, String> {
+fn decode_spec(kind: &str, spec: &Value) -> Result<Value, String> {
+    fn decode<K: DeserializeOwned + Serialize>(spec: &Value) -> Result<Value, String> {
         let object = serde_json::from_value::<K>(json!({"metadata": {}, "spec": spec}));
         object.map(|it| json!(it)).map_err(|it| it.to_string())
     }
@@ -113,7 +113,7 @@ fn null_in_a_nullable_field_of_a_spec_is_decoded_like_an_absent_field() {
                     }
                 };
             }
-            decode_spec(kind, value)
+            decode_spec(kind, &value)
         };
         decode(true) == decode(false)
     });
