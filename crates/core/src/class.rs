@@ -392,12 +392,16 @@ pub fn usable(image: &DatabaseImage, pinned: &str, class_version: &str) -> Usabl
     }
 }
 
-/// Computes the status of a class from inspection results. `pending` has a message for each
-/// unfinished inspection.
+/// Computes the status of a class from inspection results.
+///
+/// `pending` has a message for each unfinished inspection of a listed version. `pending_unlisted`
+/// has one for each image that only existing Databases use. Such an image may no longer exist, so
+/// it is reported but does not affect readiness: other Databases can still use the class.
 pub fn class_status(
     class: &DatabaseClass,
     versions: Vec<InspectedVersion>,
     pending: &[String],
+    pending_unlisted: &[String],
     now: Timestamp,
 ) -> DatabaseClassStatus {
     let is_listed = |known: &InspectedVersion| {
@@ -425,6 +429,10 @@ pub fn class_status(
             Reason::Inspected,
             counted(usable.len(), "version is usable", "versions are usable"),
         ),
+    };
+    let message = match pending_unlisted.first() {
+        Some(first) => format!("{message}. A Database needs another image, {first}"),
+        None => message,
     };
     let engine = usable.iter().find_map(|version| version.engine.clone());
     let summary: Vec<_> = usable
@@ -462,5 +470,29 @@ pub fn refused(version: &ClassVersion, mut error: String) -> InspectedVersion {
         image: version.image.clone(),
         error: Some(error),
         ..InspectedVersion::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_listed_versions_decide_whether_a_class_is_ready() {
+        let version = json!({"version": "2", "image": "acme:2"});
+        let class = json!({"metadata": {"name": "acme"}, "spec": {"versions": [version]}});
+        let class: DatabaseClass = serde_json::from_value(class).unwrap();
+        let ready = |pending: &[String], unlisted: &[String]| {
+            let inspected = vec![serde_json::from_value(version.clone()).unwrap()];
+            let mut status = class_status(&class, inspected, pending, unlisted, Timestamp::MIN);
+            status.conditions.remove(0)
+        };
+        let problem = ["image acme:1: ImagePullBackOff".to_owned()];
+        assert_eq!(ready(&problem, &[]).status, "False");
+        let condition = ready(&[], &problem);
+        assert_eq!(condition.status, "True");
+        assert!(condition.message.ends_with(&problem[0]));
     }
 }

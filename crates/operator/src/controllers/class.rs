@@ -43,6 +43,8 @@ const IDENTITY: &str = "backlot-inspection";
 const UID: &str = "inspection";
 /// Poll interval while an image inspection is running.
 const POLL_INTERVAL: Duration = Duration::from_millis(700);
+/// Poll interval while an inspection pod cannot start, which can last indefinitely.
+const BLOCKED_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a failed image inspection is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
@@ -163,7 +165,8 @@ pub async fn reconcile(
     if let Some(status) = class.status.as_mut() {
         status.versions.clone_from(&versions);
     }
-    let (mut pending, mut requeue_after) = (vec![], None::<Duration>);
+    let (mut pending, mut pending_unlisted) = (vec![], vec![]);
+    let mut requeue_after = None::<Duration>;
     let lost = lost.iter().map(|image| ClassVersion {
         version: "in use".to_owned(),
         image: image.clone(),
@@ -181,7 +184,11 @@ pub async fn reconcile(
                 versions.push(*inspected);
             }
             Outcome::Pending(message, delay) => {
-                pending.push(message);
+                if class.spec.versions.contains(&version) {
+                    pending.push(message);
+                } else {
+                    pending_unlisted.push(message);
+                }
                 requeue_after =
                     Some(requeue_after.map_or(delay, |requeue_after| requeue_after.min(delay)));
             }
@@ -195,7 +202,8 @@ pub async fn reconcile(
             .position(|version| version.version == name)
     };
     versions.sort_by_key(|version| order(&version.version));
-    let status = class::class_status(&class, versions, &pending, Timestamp::now());
+    let now = Timestamp::now();
+    let status = class::class_status(&class, versions, &pending, &pending_unlisted, now);
     let api: Api<DatabaseClass> = Api::all(inspector.client.clone());
     let live = api.get(&class.name_any()).await?;
     let decided = DatabaseClass {
@@ -292,9 +300,10 @@ async fn inspect(
         .and_then(|engine| engine.state.as_ref()?.running.as_ref())
         .is_some();
     let (Some(address), Some(engine), true) = (status.pod_ip.clone(), engine, is_running) else {
-        let wait_reason =
-            pods::startup_problem(&pod).unwrap_or_else(|| format!("pod {name} is starting"));
-        return Ok(pending(version, &wait_reason, POLL_INTERVAL));
+        return Ok(match pods::startup_problem(&pod) {
+            Some(problem) => pending(version, &problem, BLOCKED_POLL_INTERVAL),
+            None => pending(version, &format!("pod {name} is starting"), POLL_INTERVAL),
+        });
     };
     let outcome = fetch_manifest(
         inspector,

@@ -4,6 +4,9 @@
 //! watches continue, so the other controllers usually remove their finalizers. After a watch has
 //! ended or the operator has restarted, they cannot. This controller then removes the finalizers
 //! with cluster-wide permissions. That deletes nothing that the namespace's deletion would keep.
+//!
+//! The exception is an import that has left objects on an external source. As in any other
+//! namespace, its Database remains until a user confirms the manual cleanup.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,6 +61,16 @@ fn is_overdue(namespace: &Namespace, now: Timestamp) -> bool {
     deleted.is_some_and(|it| now.duration_since(it.0) > GRACE_PERIOD)
 }
 
+/// Whether `object` is a Database whose import may have left objects, such as a replication slot,
+/// on a source outside the namespace. Its status is the only record of how to remove them.
+fn needs_import_cleanup(object: &DynamicObject) -> bool {
+    let import = &object.data["status"]["import"];
+    let confirmed = object.annotations().get(labels::SKIP_IMPORT_CLEANUP);
+    import["manualCleanup"].is_string()
+        && object.data["spec"]["importFrom"]["databaseName"].is_null()
+        && confirmed.is_none_or(|it| import["id"] != *it)
+}
+
 /// Removes the operator's finalizers from the objects of `namespace` that are being deleted.
 async fn remove_finalizers(client: &Client, namespace: &str) -> kube::Result<()> {
     let finalizers = [
@@ -74,10 +87,13 @@ async fn remove_finalizers(client: &Client, namespace: &str) -> kube::Result<()>
     ];
     for (resource, finalizer) in finalizers {
         let api = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &resource);
-        for object in api.list_metadata(&ListParams::default()).await? {
+        for object in api.list(&ListParams::default()).await? {
             let all = object.finalizers();
             let others: Vec<_> = all.iter().filter(|it| *it != finalizer).collect();
-            if object.metadata.deletion_timestamp.is_none() || others.len() == all.len() {
+            if object.metadata.deletion_timestamp.is_none()
+                || others.len() == all.len()
+                || needs_import_cleanup(&object)
+            {
                 continue;
             }
             let (name, version) = (object.name_any(), object.resource_version());
@@ -101,6 +117,14 @@ mod tests {
 
     use super::*;
 
+    fn server() -> ApiServer {
+        let server = ApiServer::new();
+        for definition in backlot_api::definitions() {
+            server.define(&definition).unwrap();
+        }
+        server
+    }
+
     #[test]
     fn the_regular_cleanup_has_time_to_finish() {
         let now = Timestamp::UNIX_EPOCH + SignedDuration::from_hours(1);
@@ -114,10 +138,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_operators_finalizers_on_deleted_objects_are_removed() {
-        let server = ApiServer::new();
-        for definition in backlot_api::definitions() {
-            server.define(&definition).unwrap();
-        }
+        let server = server();
         let all = [labels::FINALIZER, "example.com/other"];
         let objects = [("shop", "deleted"), ("shop", "live"), ("bank", "deleted")];
         for (namespace, name) in objects {
@@ -137,5 +158,41 @@ mod tests {
             database.finalizers().to_vec()
         });
         assert_eq!(remaining, [&all[1..], &all, &all]);
+    }
+
+    #[tokio::test]
+    async fn an_import_from_an_external_source_waits_for_its_manual_cleanup() {
+        let server = server();
+        server.create_namespace("shop");
+        let api = Api::<Database>::namespaced(server.client(), "shop");
+        let cases = [
+            ("external", "secretName", "earlier"),
+            ("confirmed", "secretName", "current"),
+            ("internal", "databaseName", "earlier"),
+        ];
+        for (name, source, confirmed) in cases {
+            let database = json!({
+                "metadata": {
+                    "namespace": "shop",
+                    "name": name,
+                    "finalizers": [labels::FINALIZER],
+                    "annotations": {labels::SKIP_IMPORT_CLEANUP: confirmed},
+                },
+                "spec": {"className": "acme", "importFrom": {source: "legacy"}},
+            });
+            let database = serde_json::from_value(database).unwrap();
+            server.create::<Database>(&database).unwrap();
+            let mut database = server.get::<Database>("shop", name).unwrap();
+            database.status.get_or_insert_default().import =
+                serde_json::from_value(json!({"id": "current", "manualCleanup": "DROP"})).unwrap();
+            crate::runtime::status::write(&server.client(), &database)
+                .await
+                .unwrap();
+            server.delete::<Database>("shop", name, None).unwrap();
+        }
+        remove_finalizers(&server.client(), "shop").await.unwrap();
+        let remaining = api.list(&ListParams::default()).await.unwrap();
+        let names: Vec<_> = remaining.iter().map(Database::name_any).collect();
+        assert_eq!(names, ["external"]);
     }
 }
