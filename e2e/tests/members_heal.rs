@@ -58,6 +58,9 @@ impl Records<'_> {
     }
 }
 
+/// Time in which members notice that another one is unreachable.
+const FAILURE_DETECTION: Duration = Duration::from_secs(30);
+
 type Fault = fn(&Fixture, &Database, &Records<'_>) -> Result<()>;
 
 const FAULTS: &[(&str, Fault)] = &[
@@ -67,6 +70,10 @@ const FAULTS: &[(&str, Fault)] = &[
     ("a member's volume was full", fill_volume),
     ("a member's node was drained", drain),
     ("a member's node was cut off for a minute", cut_off),
+    (
+        "a member was cut off while all others changed their addresses",
+        readdress_during_partition,
+    ),
     (
         "a node lost its power while the API server was away",
         lose_node_without_api,
@@ -136,6 +143,49 @@ fn cut_off(fixture: &Fixture, database: &Database, records: &Records<'_>) -> Res
     fixture.partition(&node)?;
     let outcome = records.write_more();
     std::thread::sleep(Duration::from_mins(1));
+    fixture.heal(&node)?;
+    outcome
+}
+
+/// Partitions one member's node, and recreates the other members' pods meanwhile. The member then
+/// knows only outdated addresses, and the others have not seen it since they started.
+fn readdress_during_partition(
+    fixture: &Fixture,
+    database: &Database,
+    _: &Records<'_>,
+) -> Result<()> {
+    let node = database.node_of(&victim(database)?)?;
+    database.start_client_away_from(&fixture.image("client")?, &node)?;
+    let address = |pod: &str| {
+        let get = ["get", "pod", pod, "-o", "jsonpath={.status.podIP}"];
+        database.kubectl.run(&get)
+    };
+    let mut others = vec![];
+    for member in database.members()? {
+        if database.node_of(&member)? != node {
+            others.push((address(&member)?, member));
+        }
+    }
+    fixture.partition(&node)?;
+    let readdress = || {
+        std::thread::sleep(FAILURE_DETECTION);
+        for (old, member) in &others {
+            database.kubectl.run(&["delete", "pod", member])?;
+            wait_for("a pod with a new address", LIMIT, || {
+                let new = address(member)?;
+                Ok((!new.is_empty() && new != *old).then_some(()))
+            })?;
+        }
+        // A member that is still starting would find the isolated one through its normal discovery.
+        // Some engines do not become ready until that member returns, so a timeout is not an error.
+        let pods: Vec<_> = others.iter().map(|it| format!("pod/{}", it.1)).collect();
+        let mut wait = vec!["wait", "--for=condition=Ready", "--timeout=150s"];
+        wait.extend(pods.iter().map(String::as_str));
+        drop(database.kubectl.run(&wait));
+        std::thread::sleep(FAILURE_DETECTION);
+        Ok(())
+    };
+    let outcome = readdress();
     fixture.heal(&node)?;
     outcome
 }
