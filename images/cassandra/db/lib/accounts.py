@@ -16,7 +16,7 @@ import jmx
 import keyspaces
 from cassandra.encoder import cql_quote
 from cql import quote
-from sdk import done, env, later, request, secret
+from sdk import done, env, later, request, secret, warn
 
 BUILT_IN_ROLES = ("admin", "app", cql.USER, "cassandra")
 ACCESS = {
@@ -71,7 +71,12 @@ def rotate_secret():
     for name in env["DB_PARAM_NAMES"].split():
         if name == "app":
             cql.run(record_statement(name, secret(name)))
-        # An administrator may have dropped the role.
+        if not (name in roles and roles[name].can_login):
+            warn(
+                f"clients cannot log in as {name}, because that role was dropped or has LOGIN = "
+                "false. To allow them, create or alter the role, and rotate the credentials with "
+                "overlap: 0s"
+            )
         if name in roles and not has_password(roles[name], secret(name)):
             cql.run(f"ALTER ROLE {name} WITH {password_clause(name, secret(name))}")
             changed = True

@@ -165,10 +165,11 @@ def account():
 
 
 def rotate_secret():
-    params, is_changed = sdk.request()["params"], False
+    params = sdk.request()["params"]
     broker.publish_password_hashes()
     if params["phase"] == "add" or not broker.is_member():
         done()
+    is_changed = repair_built_in_users({it["name"]: it for it in get("users")})
     for name in set(params["names"]) & {"app", "admin"}:
         user, password = get("users", name), sdk.secret(name)
         if not user or not broker.has_password(user, password):

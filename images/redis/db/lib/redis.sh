@@ -284,3 +284,18 @@ app_rules() {
     "-migrate -restore -restore-asking -function +function|kill +function|list" \
     "+function|stats$command_log"
 }
+
+# built_in_rules NAME: the ACL rules of a built-in user other than `default`.
+built_in_rules() {
+  case $1 in
+    admin) echo "on $(hashes admin)~* &* +@all" ;;
+    app) echo "on $(app_rules)" ;;
+    metrics)
+      echo "on $(hashes metrics)resetkeys resetchannels -@all +info +ping +client|setname" \
+        "+latency +slowlog|get +slowlog|len"
+      ;;
+    replication)
+      echo "on $(hashes replication)resetkeys resetchannels -@all +psync +replconf +ping"
+      ;;
+  esac
+}
