@@ -13,8 +13,9 @@ use super::member::leader_first;
 use crate::claims::Claims;
 use crate::kit::Kit;
 
-/// Timeout for the test program.
-const TIMEOUT: Duration = Duration::from_mins(30);
+/// Ends a test program that hangs. The longest ones need more than half an hour if they share two
+/// cores with another job.
+const TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Returns the reason to skip the extra test, if any.
 pub fn skip_reason(claims: &Claims) -> Option<&'static str> {
