@@ -23,9 +23,18 @@ case ${DB_TLS-} in
   Preferred | Required) PORT=6380 CHANNEL="--tls --cacert $DB_SECRETS/tls/ca.crt" ;;
   *) PORT=6379 CHANNEL='' ;;
 esac
+NEWLINE='
+'
+
+# has_connection_error OUTPUT: whether redis-cli failed to connect or lost its connection. It can
+# report that after any reply, and still exits with 0.
+has_connection_error() {
+  case $NEWLINE$1 in *"${NEWLINE}Error: "* | *"${NEWLINE}Could not connect"*) ;; *) false ;; esac
+}
 
 # redis HOST SECONDS COMMANDS: runs the commands, one per line, as admin and prints the replies.
-# Fails on an error reply, and prints nothing on a timeout. The HOST `peer` is the linked database.
+# Fails on an error reply or a connection error. Fails without output on a timeout, or if redis-cli
+# is killed. The HOST `peer` is the linked database.
 redis() {
   user=admin file=admin/current
   case $1 in
@@ -38,7 +47,8 @@ redis() {
   # If the password were an option, redis-cli would first fetch the documentation of all commands.
   # shellcheck disable=SC2086
   replies=$(printf 'AUTH %s %s\n%s\n' "$user" "$password" "$3" |
-    timeout "$2" redis-cli $to --no-raw 2>&1) || [ $? -ne 124 ] || return
+    timeout "$2" redis-cli $to --no-raw 2>&1) ||
+    { [ $? -ne 124 ] && has_connection_error "$replies"; } || return 1
   case "$1 $replies" in
     # The login was rejected because of maxclients, so no command has run.
     'localhost Error: '* | 'localhost (error) ERR max number'*)
@@ -47,8 +57,8 @@ redis() {
       ;;
   esac
   printf '%s\n' "${replies#OK?}"
+  ! has_connection_error "$replies" || return 1
   case $replies in
-    'Could not connect'* | 'Error: '*) return 1 ;;
     # Settings, key patterns and client names can contain this text too.
     *'(error)'*) ! printf '%s\n' "$replies" | grep -qE '^( *[0-9]+\) )*\(error\)' ;;
   esac
@@ -94,8 +104,11 @@ parse_state() {
   [ -n "$role" ]
 }
 
-# require_state: like `read_state`, but requests a retry if Redis does not respond.
-require_state() { read_state || later "$SERVER on $DB_SELF_ID is not responding." 1; }
+# require_state: like `read_state`, but requests a retry if any reply is missing.
+require_state() {
+  read_state && ! has_connection_error "$text" ||
+    later "$SERVER on $DB_SELF_ID is not responding." 1
+}
 
 # is_closed: whether the engine refused network connections at the last `read_state`.
 is_closed() { case $text in *"2) \"$CLOSED\""*) ;; *) false ;; esac }
@@ -236,9 +249,10 @@ expect_followers() {
 lock_memory_limit() { exec 9> /run/db/maxmemory.lock && flock 9; }
 
 # required_copies: the number of followers without which the engine currently rejects writes.
+# Fails without output if the engine does not report it.
 required_copies() {
   redis localhost 3 'CONFIG GET min-replicas-to-write' |
-    awk -F '"' '/^2\)/ { copies = $2 } END { print copies + 0 }'
+    awk -F '"' '/^2\)/ { print $2; found = 1 } END { exit !found }'
 }
 
 # listener_settings: the port and TLS settings, one per line.
