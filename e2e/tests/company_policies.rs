@@ -53,6 +53,7 @@ fn every_kind_of_pod_runs_under_company_policies() -> Result<()> {
         .and_then(|()| wrong_values_are_reported_and_corrected(&database, &store, &client_image))
         .and_then(|()| auxiliary_pods_run(&database, &store, &client_image))
         .and_then(|()| user_id_change_is_refused())
+        .and_then(|()| hub_without_pull_secret_is_refused())
         .and_then(|()| metadata(&database, "pod", "db-0"));
     let removed = remove_policies(&fixture);
     upgrade(&format!(
@@ -111,6 +112,19 @@ fn user_id_change_is_refused() -> Result<()> {
     ensure!(
         result.is_err_and(|error| format!("{error:#}").contains("may not start again")),
         "the user ID of an existing Database was changed"
+    );
+    Ok(())
+}
+
+/// The hub's APIService would block namespace deletion while its image cannot be pulled.
+fn hub_without_pull_secret_is_refused() -> Result<()> {
+    let system = Kubectl::new(SYSTEM);
+    run(&system, "create secret generic regcred")?;
+    let result = helm("upgrade backlot deploy/chart --reuse-values --set hub.enabled=true");
+    run(&system, "delete secret regcred")?;
+    ensure!(
+        result.is_err_and(|error| format!("{error:#}").contains("missing in the hub's namespace")),
+        "the hub was enabled without its pull secret"
     );
     Ok(())
 }

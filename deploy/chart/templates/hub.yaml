@@ -6,6 +6,12 @@
 {{- if and $hub.localSite (eq .Values.site.access "None") }}
 {{- fail "hub.localSite needs site.access View or Edit" }}
 {{- end }}
+{{- /* An APIService without a running server blocks the deletion of every namespace. Without a cluster, lookup finds neither Secret. */}}
+{{- range .Values.imagePullSecrets }}
+{{- if and (not (lookup "apps/v1" "Deployment" $hub.namespace "backlot-hub")) (lookup "v1" "Secret" $.Release.Namespace .name) (not (lookup "v1" "Secret" $hub.namespace .name)) }}
+{{- fail (printf "imagePullSecrets: Secret %s is missing in the hub's namespace %s, so the hub could not start. Create it there first. If you create the namespace for that, set hub.createNamespace=false (docs/how-to/fleet/install-hub.md)" .name $hub.namespace) }}
+{{- end }}
+{{- end }}
 {{- if $hub.createNamespace }}
 apiVersion: v1
 kind: Namespace
