@@ -181,7 +181,11 @@ fn readdress_during_partition(
         let pods: Vec<_> = others.iter().map(|it| format!("pod/{}", it.1)).collect();
         let mut wait = vec!["wait", "--for=condition=Ready", "--timeout=150s"];
         wait.extend(pods.iter().map(String::as_str));
-        drop(database.kubectl.run(&wait));
+        if let Err(error) = database.kubectl.run(&wait)
+            && !format!("{error:#}").contains("timed out waiting for the condition")
+        {
+            return Err(error);
+        }
         std::thread::sleep(FAILURE_DETECTION);
         Ok(())
     };
