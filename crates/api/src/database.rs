@@ -173,8 +173,8 @@ pub struct DatabaseSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSettings>,
     /// Backup or volume snapshot to bootstrap the database from. It can only be set at creation. By
-    /// default the database starts empty. Removing this field before the restore completes leaves
-    /// an empty or partial database. It cannot be removed if `maskName` is set.
+    /// default the database starts empty. Removing this field does not cancel a restore that has
+    /// started. It cannot be removed if `maskName` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("!has(self.backupName) || !has(self.volumeSnapshotName)").message("spec.restoreFrom: set backupName or volumeSnapshotName, not both"))]
     pub restore_from: Option<RestoreFrom>,

@@ -2,9 +2,10 @@
 //! are suitable for a Git repository.
 
 use backlot_api::database_class::Preset;
-use backlot_api::protection::{BackupSettings, RestoreFrom};
+use backlot_api::protection::RestoreFrom;
 use backlot_api::{BackupStore, Database, DatabaseBackup, DatabaseClass, Shared};
 use backlot_core::fleet::summary::class_version;
+pub use backlot_core::records::backup_settings::effective as backup_settings;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -122,20 +123,6 @@ pub fn new_spec(
         spec["backup"]["storeName"] = json!(store.name_any());
     }
     spec
-}
-
-/// Returns the backup settings in effect: the Database's own, or those that it inherits.
-pub fn backup_settings(database: &Database) -> Option<&BackupSettings> {
-    let inherited = || {
-        database
-            .status
-            .as_ref()?
-            .backup
-            .as_ref()?
-            .inherited
-            .as_ref()
-    };
-    database.spec.backup.as_ref().or_else(inherited)
 }
 
 /// The state to which a Database is restored.

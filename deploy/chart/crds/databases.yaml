@@ -716,7 +716,7 @@ spec:
                     type: object
                 type: object
               restoreFrom:
-                description: Backup or volume snapshot to bootstrap the database from. It can only be set at creation. By default the database starts empty. Removing this field before the restore completes leaves an empty or partial database. It cannot be removed if `maskName` is set.
+                description: Backup or volume snapshot to bootstrap the database from. It can only be set at creation. By default the database starts empty. Removing this field does not cancel a restore that has started. It cannot be removed if `maskName` is set.
                 nullable: true
                 properties:
                   backupName:

@@ -74,7 +74,7 @@ use crate::model::reason::truncate;
 use crate::model::snapshot::Snapshot;
 use crate::planning::desired::Desired;
 pub use crate::records::origin::{PROTECTED, archive_settings};
-use crate::records::{origin, receipt};
+use crate::records::{backup_settings, origin, receipt};
 use mover::Mover;
 use stores::StoreAccess;
 
@@ -237,16 +237,16 @@ fn plan_database(
     let database = &snapshot.database;
     // Keep the inherited settings while the store is missing. Otherwise members would discard their
     // spools, including unarchived log segments.
-    let spooled = archive_settings(database).filter(|it| {
-        database.spec.backup.is_none() && facts.store_access.store(&it.store_name).is_err()
-    });
+    let own = backup_settings::own(database);
+    let spooled = archive_settings(database)
+        .filter(|it| own.is_none() && facts.store_access.store(&it.store_name).is_err());
     let inherited = spooled
         .cloned()
         .or_else(|| facts.store_access.default_for(database));
     let subject = Subject {
         snapshot,
         desired,
-        settings: database.spec.backup.as_ref().or(inherited.as_ref()),
+        settings: own.or(inherited.as_ref()),
     };
     if in_place_restore::advance(facts, Some(subject), step) {
         step.requeue_after = Some(REQUEUE_BUSY);
@@ -279,7 +279,9 @@ fn plan_database(
     }
     verdict::update_status([facts, snapshot_facts], subject, &mut status);
     let backup = status.backup.get_or_insert_default();
-    backup.inherited.clone_from(&inherited);
+    if inherited.is_some() || !backup_settings::is_being_added(database) {
+        backup.inherited.clone_from(&inherited);
+    }
     status
         .backup
         .take_if(|it| *it == ProtectionStatus::default());

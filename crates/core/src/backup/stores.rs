@@ -13,6 +13,7 @@ use kube::core::{Selector, SelectorExt as _};
 
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
+use crate::records::backup_settings;
 
 /// The BackupStores, and the identity of the namespace that requests access.
 #[derive(Clone, Copy, Debug)]
@@ -112,7 +113,7 @@ impl<'a> StoreAccess<'a> {
     /// policy of the first available store that has one. Temporary Databases for test restores and
     /// in-place restores inherit none.
     pub fn default_for(self, database: &Database) -> Option<BackupSettings> {
-        if database.spec.backup.is_some() || label(database, labels::VERIFIES).is_some() {
+        if backup_settings::own(database).is_some() || label(database, labels::VERIFIES).is_some() {
             return None;
         }
         self.offered().find_map(|store| {

@@ -23,6 +23,7 @@ use super::{
 use crate::lifecycle::stopping::final_archive;
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
+use crate::records::backup_settings;
 
 /// Seconds for which a store's probe may be unable to start, as during a node drain, before the
 /// store counts as failed. Its claim or its Secret may be gone.
@@ -276,7 +277,7 @@ fn check_archive(
             "spec.backup.logArchive: class {class} has no log to archive for point-in-time \
              recovery; remove the field"
         );
-        return subject.database().spec.backup.as_ref().map_or(Ok(""), |_| {
+        return backup_settings::own(subject.database()).map_or(Ok(""), |_| {
             Err(refuse(Reason::LogArchiveUnsupported, message))
         });
     }

@@ -21,6 +21,7 @@ use crate::model::snapshot::Snapshot;
 use crate::planning::cluster::Group;
 use crate::planning::desired::{Desired, DesiredComponent, Growth};
 use crate::planning::revision;
+use crate::records::{backup_settings, origin};
 
 /// The predicted effects of a spec edit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -292,6 +293,10 @@ fn disruptions(group: &Group<'_>, before: Option<&Desired>, members: &[MemberRec
     let listeners = before
         .map(|it| restarts_for_listeners(group, it))
         .unwrap_or_default();
+    let database = &group.snapshot.database;
+    let starts_archiving = (desired.manifest.backup.iter()).any(|it| it.spool.is_some())
+        && backup_settings::enables_log_archive(database)
+        && !origin::is_copy(database);
     let mut all: Vec<_> = members.iter().collect();
     change::sort_for_restart(group, &mut all, &members.iter().flat_map(pending).collect());
     let mut steps = vec![];
@@ -299,6 +304,7 @@ fn disruptions(group: &Group<'_>, before: Option<&Desired>, members: &[MemberRec
         let mut keys: Vec<_> = pending(member).into_keys().cloned().collect();
         keys.extend(durability.then(|| "durability".to_owned()));
         keys.extend(listeners.clone());
+        keys.extend(starts_archiving.then(|| "backup.logArchive".to_owned()));
         let is_resize = keys.is_empty() && change::is_resizable(group, member);
         let why = [change::differences_of(group, member), keys].concat();
         if !why.is_empty() {

@@ -1,6 +1,7 @@
 //! State that is stored in the cluster Secret, in annotations or in status, and that several
 //! modules read.
 
+pub mod backup_settings;
 pub mod import_record;
 pub mod keyring;
 pub mod ledger;

@@ -1,9 +1,8 @@
 //! The source that a cluster is restored from, and whether clients have access during the restore.
 
-use backlot_api::Database;
-use backlot_api::Reason;
 use backlot_api::protection::BackupSettings;
 use backlot_api::protection::{InPlace, RestoreFrom};
+use backlot_api::{Database, Reason};
 use backlot_standard::manifest::Manifest;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -11,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use crate::model::progress;
 use crate::model::reason::{Activity, stuck, working};
 use crate::model::snapshot::Snapshot;
-use crate::records::import_record;
+use crate::records::{backup_settings, import_record};
 
 /// Database condition: backups satisfy the backup settings.
 pub const PROTECTED: &str = "Protected";
@@ -38,9 +37,10 @@ pub(crate) fn completed_switch(database: &Database) -> Option<&InPlace> {
 }
 
 /// Returns the Database's `spec.restoreFrom`, or `None` once an in-place restore has replaced that
-/// data.
+/// data. If the field was removed, its value stays in effect while the accepted spec contains it.
 pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
-    let from = database.spec.restore_from.as_ref();
+    let accepted = || database.status.as_ref()?.accepted_spec.as_deref();
+    let from = (database.spec.restore_from.as_ref()).or_else(|| accepted()?.restore_from.as_ref());
     from.filter(|_| completed_switch(database).is_none())
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn is_loading(database: &Database) -> bool {
 ///
 /// A restore that failed verification counts as finished, because damaged data can still be useful.
 /// That does not apply with a mask, which may have missed the damaged data.
-pub(crate) fn unfinished(database: &Database) -> Option<&RestoreFrom> {
+pub fn unfinished(database: &Database) -> Option<&RestoreFrom> {
     let is_done = |from: &RestoreFrom, condition: &Condition| {
         condition.status == "True" || is_over(condition) && from.mask_name.is_none()
     };
@@ -141,16 +141,7 @@ pub(crate) fn restore_activity(database: &Database, bootstrap_member: &str) -> O
 /// The backup settings, if the Database's log should be archived. Does not check whether the image
 /// supports archiving.
 pub fn archive_settings(database: &Database) -> Option<&BackupSettings> {
-    let inherited = || {
-        database
-            .status
-            .as_ref()?
-            .backup
-            .as_ref()?
-            .inherited
-            .as_ref()
-    };
-    let settings = database.spec.backup.as_ref().or_else(inherited);
+    let settings = backup_settings::effective(database);
     // The log that is written during masking contains unmasked data.
     let is_unmasked = unfinished(database).is_some_and(|from| from.mask_name.is_some());
     settings.filter(|settings| settings.policy.log_archive && !is_unmasked && !is_copy(database))

@@ -1,6 +1,7 @@
 //! Backups, restores and restore verification.
 
 use backlot_api::job::Task;
+use backlot_api::protection::Retention;
 use backlot_api::{BackupStore, DatabaseBackup, labels};
 use backlot_core::backup::{self, BackupAction, archiver};
 use backlot_core::database::reconcile;
@@ -292,6 +293,82 @@ fn bootstrap_waits_until_the_backup_is_fully_restored() {
     assert!(fixture.snapshot().objects.binding.is_none());
     fixture.world.restored = true;
     assert!(bootstraps(&fixture));
+}
+
+/// Returns the retention and the log archiving that the next scheduled backup is taken with.
+fn next_backup_policy(fixture: &mut Fixture, snapshot: &str) -> (Option<Retention>, Option<bool>) {
+    fixture.world.settle();
+    fixture.pass(24 * 60);
+    let Some(Task::Backup(_, request)) = fixture.task() else {
+        panic!("no backup is running");
+    };
+    let policy = (request.keep, request.log_archive);
+    fixture.complete(snapshot, &[snapshot]);
+    policy
+}
+
+#[test]
+fn manual_approval_holds_backup_edits_that_delete_backups_or_restart_members() {
+    let policy = json!({"retention": {"daily": 30}});
+    let own = json!({"storeName": "vault", "retention": {"daily": 30}});
+    let low = json!({"storeName": "vault", "retention": {"daily": 10}});
+    let archived = json!({"logArchive": true});
+    for (before, default_policy, edit) in [
+        (&own, json!(null), json!({"backup": low})),
+        (&own, json!(null), json!({"backup": archived})),
+        (&own, json!(null), json!({"backup": low, "changes": null})),
+        (&own, json!({}), json!({"backup": null})),
+        (&json!(null), policy, json!({"backup": low})),
+    ] {
+        let spec = json!({"members": 1, "backup": before, "changes": {"approval": "Manual"}});
+        let mut fixture = Fixture::new(spec);
+        fixture.stores[0].spec.default_policy = read(default_policy);
+        let original = next_backup_policy(&mut fixture, "a");
+
+        fixture.world.edit(edit.clone());
+        // The backup controller can see the edit before the plan is recorded.
+        fixture.settle();
+        assert_eq!(next_backup_policy(&mut fixture, "b"), original, "{edit}");
+        assert!(!fixture.world.plan().view.unwrap().log_archive, "{edit}");
+        fixture.assert("Ready", "False WaitingForApproval");
+
+        fixture.world.approve_pending();
+        assert_ne!(next_backup_policy(&mut fixture, "c"), original, "{edit}");
+    }
+}
+
+#[test]
+fn a_longer_retention_needs_no_approval_and_the_preview_lists_restarts_for_archiving() {
+    let backup = json!({"storeName": "vault"});
+    let spec = json!({"members": 3, "backup": backup, "changes": {"approval": "Manual"}});
+    let mut fixture = Fixture::new(spec);
+    let longer = json!({"retention": {"daily": 30, "weekly": 5}});
+    fixture.world.edit(json!({"backup": longer}));
+    let (retention, _) = next_backup_policy(&mut fixture, "a");
+    assert_eq!(retention.unwrap().daily, 30);
+    fixture.assert("Ready", "True");
+
+    fixture.world.edit(json!({"backup": {"logArchive": true}}));
+    let preview = fixture.world.preview();
+    assert_eq!(preview.changes, ["log archiving enabled"]);
+    assert_eq!(preview.steps.len(), 3);
+}
+
+#[test]
+fn backup_edits_keep_their_baseline_while_another_edit_waits_for_approval() {
+    let mut fixture = Fixture::new(json!({"members": 1, "changes": {"approval": "Manual"}}));
+    fixture.stores[0].spec.default_policy = read(json!({"logArchive": true}));
+    next_backup_policy(&mut fixture, "a");
+    let retention = json!({"daily": 60, "weekly": 5});
+    let backup = json!({"storeName": "vault", "logArchive": true, "retention": retention});
+    fixture.world.edit(json!({"members": 3, "backup": backup}));
+    fixture.settle();
+    assert!(fixture.world.plan().view.unwrap().log_archive);
+    let longer = next_backup_policy(&mut fixture, "b");
+    assert_eq!((longer.0.unwrap().daily, longer.1), (60, Some(true)));
+
+    fixture.world.edit(json!({"backup": {"retention": null}}));
+    assert_eq!(next_backup_policy(&mut fixture, "c"), longer);
 }
 
 #[test]

@@ -379,6 +379,39 @@ fn one_member_cannot_declare_a_running_restore_loaded() {
 }
 
 #[test]
+fn removing_restore_from_does_not_expose_partial_data() {
+    let spec = json!({"members": 3, "restoreFrom": from()});
+    let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);
+    fixture.world.settle_with_obstacles();
+    fixture.settle();
+    fixture.world.edit(json!({"restoreFrom": null}));
+    fixture.world.settle_with_obstacles();
+    fixture.settle();
+    fixture.assert("Restored", "False Restoring");
+    assert!(matches!(fixture.task(), Some(Task::Restore(..))));
+    assert!(fixture.snapshot().objects.binding.is_none());
+
+    fixture.restored_member = Some("orders-1");
+    fixture.answer(&json!({"restored": {"backup": "nightly", "time": fixture.now}}));
+    fixture.world.settle();
+    fixture.assert("Ready", "True");
+    let database = fixture.snapshot().database;
+    let accepted = database.status.unwrap().accepted_spec.unwrap();
+    assert_eq!(*accepted, database.spec);
+}
+
+#[test]
+fn removing_restore_from_does_not_bootstrap_an_empty_database() {
+    let mut fixture = Fixture::new(json!({"members": 1, "restoreFrom": from()}));
+    fixture.settle();
+    fixture.world.edit(json!({"restoreFrom": null}));
+    fixture.world.settle_with_obstacles();
+    fixture.settle();
+    fixture.assert("Ready", "False Restoring");
+    assert!(matches!(fixture.task(), Some(Task::Restore(..))));
+}
+
+#[test]
 fn a_restore_without_log_replay_reports_the_period_of_the_backup() {
     let spec = json!({"members": 3, "restoreFrom": from()});
     let mut fixture = Fixture::of(Shape::Leaderless, json!({"restorePhase": "running"}), spec);

@@ -2,6 +2,7 @@
 
 use backlot_api::DatabaseClass;
 use backlot_core::model::snapshot::UsableImage;
+use backlot_core::records::backup_settings;
 use backlot_standard::status::EnginePhase;
 use backlot_standard::verb::Verb;
 use serde_json::{Value, json};
@@ -392,6 +393,20 @@ fn rollback_that_awaits_approval_halts_the_upgrade() {
     assert_eq!(on_new(&world), 1);
     world.approve_pending();
     world.settle();
+    assert_eq!(on_new(&world), 0);
+}
+
+#[test]
+fn an_approved_plan_that_waits_for_a_backup_applies_its_backup_settings() {
+    let mut world = ready();
+    world.edit(json!({"changes": {"approval": "Manual", "backupMaxAge": "1h"}}));
+    upgrade(&mut world, "firstMember");
+    world.edit(json!({"backup": {"storeName": "vault", "logArchive": true}}));
+    world.settle();
+    assert_eq!(backup_settings::effective(&world.database), None);
+    world.approve_pending();
+    world.settle();
+    assert!(backup_settings::effective(&world.database).is_some());
     assert_eq!(on_new(&world), 0);
 }
 

@@ -80,9 +80,8 @@ pub fn status(snapshot: &Snapshot, validation: &Validation, plan: &Plan) -> Data
     }
     if !validation.refusals.is_empty() {
         status.summary = Some(verdict::refused(&validation.refusals, &mut verdicts));
-    } else if validation.held.as_ref().is_none_or(|held| !held.is_edit) {
-        status.accepted_spec = Some(Box::new(snapshot.database.spec.clone()));
     }
+    status.accepted_spec = validation.spec_to_record(snapshot).map(Box::new);
     let followed = validation.effective.as_ref();
     verdicts.extend(followed.and_then(|desired| version::up_to_date(snapshot, desired, plan)));
     verdicts.extend(followed.map(|desired| {

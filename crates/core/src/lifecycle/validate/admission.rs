@@ -16,6 +16,7 @@ use crate::model::gates;
 use crate::model::reason::{Activity, Refusal, refuse};
 use crate::model::snapshot::Snapshot;
 use crate::planning::desired::Desired;
+use crate::records::backup_settings;
 
 /// A planned change to a Database that cannot start yet, for example because it needs approval.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +32,7 @@ pub struct HeldPlan {
 }
 
 /// Returns the spec without the fields that are excluded from change previews and approval.
+/// [`backup_settings`] determines which edits of `backup` need approval.
 fn plan_fields(spec: &DatabaseSpec) -> DatabaseSpec {
     let mut components = spec.components.clone();
     components.sort_by(|a, b| a.name.cmp(&b.name));
@@ -55,6 +57,7 @@ fn is_edited(snapshot: &Snapshot) -> bool {
     let spec = &snapshot.database.spec;
     accepted_spec(snapshot)
         .is_some_and(|accepted| accepted != spec && plan_fields(accepted) != plan_fields(spec))
+        || backup_settings::is_edit_held(&snapshot.database)
 }
 
 /// Whether the spec or the image has changed since the spec was last accepted.
@@ -73,7 +76,10 @@ pub(super) fn judge(
     desired: &Desired,
 ) -> Result<Preview, Refusal> {
     let mut preview = preview(snapshot, before, desired);
-    let Some(before) = before.filter(|_| !preview.changes.is_empty()) else {
+    let database = &snapshot.database;
+    let may_wait = !preview.changes.is_empty() || backup_settings::is_edit_held(database);
+    (preview.changes).extend(backup_settings::disruptive_changes(database));
+    let Some(before) = before.filter(|_| may_wait) else {
         return Ok(preview);
     };
     let moves = |step: &&Step| matches!(step.action, Action::Move | Action::MoveOrRestart);
@@ -130,11 +136,15 @@ fn hash(snapshot: &Snapshot, before: &Desired, desired: &Desired) -> String {
         accepted_spec(snapshot).map(plan_fields),
         plan_fields(&snapshot.database.spec),
     );
+    let database = &snapshot.database;
+    let held_backup_changes = backup_settings::is_edit_held(database)
+        .then(|| backup_settings::disruptive_changes(database));
     gates::hash(&json!([
         desired.cluster_uid,
         before.image,
         desired.image,
         specs,
+        held_backup_changes,
         last
     ]))
 }

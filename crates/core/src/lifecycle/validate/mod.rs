@@ -18,7 +18,7 @@ mod sizes;
 mod tls;
 mod version;
 
-use backlot_api::DatabaseSpec;
+use backlot_api::{DatabaseSpec, Reason};
 use backlot_standard::manifest::{DurabilityLevel, Leadership};
 use kube::ResourceExt;
 
@@ -28,7 +28,7 @@ pub use crate::model::reason::Refusal;
 use crate::model::snapshot::{Snapshot, UsableImage};
 use crate::model::{gates, names};
 use crate::planning::desired::{Desired, Schedule};
-use crate::records::staging;
+use crate::records::{backup_settings, bootstrap_record, origin, staging};
 pub use admission::HeldPlan;
 use draft::Draft;
 pub(crate) use version::blue_green_target;
@@ -89,6 +89,33 @@ pub struct Validation {
     pub held: Option<HeldPlan>,
     /// Hash of the pending change that the user approved and that this reconcile starts to apply.
     pub approved: Option<String>,
+}
+
+impl Validation {
+    /// Returns the value for `status.acceptedSpec`, or `None` if no spec has been accepted yet.
+    pub(crate) fn spec_to_record(&self, snapshot: &Snapshot) -> Option<DatabaseSpec> {
+        let database = &snapshot.database;
+        let held_edit = self.held.as_ref().filter(|it| it.is_edit);
+        if self.refusals.is_empty() && held_edit.is_none() {
+            // Without the restore, the first clients would get empty or partial data.
+            let keeps_restore = origin::is_loading(database)
+                || (self.effective.iter())
+                    .any(|it| bootstrap_record::was_never_open(snapshot, &it.manifest));
+            let mut spec = database.spec.clone();
+            if keeps_restore {
+                spec.restore_from = origin::of(database).cloned();
+            }
+            return Some(spec);
+        }
+        let mut spec = *database.status.as_ref()?.accepted_spec.clone()?;
+        // An approved plan that waits for a backup may need its own backup settings to get one.
+        let awaits_backup = (held_edit.and_then(|it| it.why.as_ref()))
+            .is_some_and(|why| why.reason == Reason::WaitingForBackup);
+        if awaits_backup || !backup_settings::is_edit_held(database) {
+            spec.backup.clone_from(&database.spec.backup);
+        }
+        Some(spec)
+    }
 }
 
 /// Validates the spec. A refused edit changes nothing, and the operator keeps repairing the
@@ -249,9 +276,7 @@ impl Draft<'_> {
         let mut declared = self.image.manifest.components.iter();
         let has_followers = declared.any(|it| it.leader == Leadership::One)
             && !self.image.manifest.restores_running();
-        if has_followers
-            && crate::records::bootstrap_record::was_never_open(self.snapshot, &self.image.manifest)
-        {
+        if has_followers && bootstrap_record::was_never_open(self.snapshot, &self.image.manifest) {
             for component in &mut components {
                 component.members = component.members.min(component.declared.members.min.max(1));
             }
@@ -302,7 +327,7 @@ impl Draft<'_> {
             is_superseded: false,
             // Defer a stop while data is loading: a restore from a snapshot cannot be restarted.
             stopped: self.spec.stopped
-                && !crate::records::origin::is_loading(database)
+                && !origin::is_loading(database)
                 && !import::holds_source(self.snapshot)
                 || staging::is_verified(database),
             restart_request_time: database

@@ -14,7 +14,9 @@ use crate::model::snapshot::annotation;
 use crate::records::{bootstrap_record, origin, staging};
 
 pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
-    let (Some(from), database) = (&draft.spec.restore_from, &draft.snapshot.database) else {
+    let database = &draft.snapshot.database;
+    let requested = draft.spec.restore_from.as_ref();
+    let Some(from) = requested.or_else(|| origin::unfinished(database)) else {
         return vec![];
     };
     // `restoreFrom` no longer applies once it was carried out or an in-place restore superseded it.

@@ -123,6 +123,7 @@ impl<A: Agents> BackupController<A> {
             let mut conditions = database.status.iter().flat_map(|status| &status.conditions);
             database.spec.backup.is_some()
                 || database.spec.restore_from.is_some()
+                || origin::unfinished(&database).is_some()
                 || database.spec.changes.upgrade_strategy.is_some()
                 || database.status.iter().any(|it| it.backup.is_some())
                 || offers.default_for(&database).is_some()
