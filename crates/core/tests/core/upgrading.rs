@@ -407,7 +407,15 @@ fn an_approved_plan_that_waits_for_a_backup_applies_its_backup_settings() {
     world.approve_pending();
     world.settle();
     assert!(backup_settings::effective(&world.database).is_some());
-    assert_eq!(on_new(&world), 0);
+    let status = world.database.status.as_ref().unwrap();
+    assert!(status.last_approved_plan.is_some());
+    assert!(world.condition("Ready").contains("WaitingForApproval"));
+
+    world.database.status.as_mut().unwrap().backup =
+        Some(from(json!({"lastBackupTime": world.snapshot().now})));
+    world.approve_pending();
+    world.settle();
+    assert_eq!(on_new(&world), 3);
 }
 
 #[test]

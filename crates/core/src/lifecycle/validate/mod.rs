@@ -95,8 +95,7 @@ impl Validation {
     /// Returns the value for `status.acceptedSpec`, or `None` if no spec has been accepted yet.
     pub(crate) fn spec_to_record(&self, snapshot: &Snapshot) -> Option<DatabaseSpec> {
         let database = &snapshot.database;
-        let held_edit = self.held.as_ref().filter(|it| it.is_edit);
-        if self.refusals.is_empty() && held_edit.is_none() {
+        if self.refusals.is_empty() && self.held.as_ref().is_none_or(|it| !it.is_edit) {
             // Without the restore, the first clients would get empty or partial data.
             let keeps_restore = origin::is_loading(database)
                 || (self.effective.iter())
@@ -108,10 +107,7 @@ impl Validation {
             return Some(spec);
         }
         let mut spec = *database.status.as_ref()?.accepted_spec.clone()?;
-        // An approved plan that waits for a backup may need its own backup settings to get one.
-        let awaits_backup = (held_edit.and_then(|it| it.why.as_ref()))
-            .is_some_and(|why| why.reason == Reason::WaitingForBackup);
-        if awaits_backup || !backup_settings::is_edit_held(database) {
+        if self.approved.is_some() || !backup_settings::is_edit_held(database) {
             spec.backup.clone_from(&database.spec.backup);
         }
         Some(spec)
@@ -148,8 +144,12 @@ pub fn validate(snapshot: &Snapshot) -> Validation {
         };
         approved.clone_from(&preview.approval);
         held = admission::hold(snapshot, &followed, preview);
-        if held.is_some() {
-            approved = None;
+        if let Some(held) = &held {
+            // An approved plan that waits for a backup may need its own backup settings to get one.
+            // Applying them consumes the approval.
+            let awaits_backup = (held.why.iter()).any(|it| it.reason == Reason::WaitingForBackup);
+            approved = approved
+                .filter(|_| awaits_backup && backup_settings::is_edit_held(&snapshot.database));
             followed = Desired {
                 is_superseded: before.image != followed.image,
                 policy: followed.policy,

@@ -31,7 +31,9 @@ pub(super) fn is_possible(draft: &Draft<'_>) -> Vec<Refusal> {
         "this temporary Database was created for an in-place restore that is no longer \
          running. Delete it"
             .to_owned()
-    } else if Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref() {
+    } else if requested.is_some()
+        && Some(&draft.identity.cluster_uid) != database.metadata.uid.as_ref()
+    {
         format!(
             "spec.restoreFrom: data from an earlier Database with this name still exists. To adopt that \
              data, remove the field. To restore, choose another name, or first delete the earlier \
