@@ -5,6 +5,7 @@ import socket
 from contextlib import suppress
 from importlib import import_module, reload
 from threading import Thread
+from types import SimpleNamespace
 from unittest import TestCase, main
 
 os.environ.update(DB_SELF_NAME="a", DB_SELF_NUMERIC_ID="1", DB_LINK_SERVES="true")
@@ -71,6 +72,10 @@ class Peers(TestCase):
     def test_a_link_that_was_entered_too_late_gives_way(self):
         for on, of in ("b", "new"), ("a", "old"), ("a", "new"), ("b", "new"):
             self.assertEqual(self.verb("apply", on, of)["exit"], 0)
+
+    def test_a_response_without_its_body_is_not_an_empty_list_of_buckets(self):
+        cluster = SimpleNamespace(host="a", get=lambda _: "")
+        self.assertRaises(ConnectionResetError, member.Cluster.buckets, cluster)
 
     def test_a_flood_from_the_peer_is_cut_off(self):
         def flood():

@@ -37,8 +37,8 @@ def call(method, path, form=None, host="127.0.0.1", port=8091, login=None, secon
             answer += part
             if len(answer) > most_mib << 20:
                 raise ConnectionError(f"the response from {host} exceeds {most_mib} MiB")
-    head, _, text = answer.decode().partition("\r\n\r\n")
-    if not head:
+    head, end, text = answer.decode().partition("\r\n\r\n")
+    if not end:
         raise ConnectionResetError(f"{host} closed the connection without a response")
     status = int(head.split()[1])
     if status >= 500:

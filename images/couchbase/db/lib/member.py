@@ -51,7 +51,10 @@ class Cluster:
         call("POST", path, form, host=self.host, seconds=seconds)
 
     def buckets(self):
-        return {bucket["name"]: bucket for bucket in self.get("/pools/default/buckets")}
+        listed = self.get("/pools/default/buckets")
+        if not isinstance(listed, list):  # the connection closed before the body
+            raise ConnectionResetError(f"{self.host} returned no list of buckets")
+        return {bucket["name"]: bucket for bucket in listed}
 
 
 def cluster(hosts=(LOCAL,)):

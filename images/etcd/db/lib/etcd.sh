@@ -74,7 +74,14 @@ is_leader() { raft_status localhost 3 && [ "$leader_id" = "$member_id" ]; }
 
 # has_alarm ALARM OTHER: whether ALARM is active. etcd reports only one, so OTHER is excluded.
 has_alarm() {
-  curl -s -m 2 "localhost:2379/health?serializable=true&exclude=$2" | grep -q "ALARM $1"
+  page=$(curl -s -m 2 "localhost:2379/health?serializable=true&exclude=$2") || page=
+  case $page in *"ALARM $1"*) ;; *) false ;; esac
+}
+
+# lacks_alarm ALARM OTHER: whether ALARM is inactive. Requests a retry if etcd does not respond.
+lacks_alarm() {
+  ! has_alarm "$@" || return 1
+  [ -n "$page" ] || later "etcd on $DB_SELF_ID is not responding"
 }
 
 # field NAME JSON: prints a numeric field.
@@ -163,7 +170,7 @@ require_room() {
 # Sets `is_disarmed`.
 disarm_quota_alarm() {
   is_disarmed=false
-  has_alarm NOSPACE CORRUPT || return 0
+  ! lacks_alarm NOSPACE CORRUPT || return 0
   login localhost || later "$no_login"
   read_status
   [ "$(field dbSize "$status")" -lt "$(field dbSizeQuota "$status")" ] || return 0
