@@ -40,7 +40,7 @@ pub(crate) fn disruptive_changes(database: &Database) -> Vec<String> {
     match (from.is_some_and(|it| it.log_archive), to.log_archive) {
         (false, true) => changes.push("log archiving enabled".to_owned()),
         (true, false) => {
-            changes.push("log archiving disabled (ends point-in-time recovery)".to_owned())
+            changes.push("log archiving disabled (ends point-in-time recovery)".to_owned());
         }
         _ => {}
     }
