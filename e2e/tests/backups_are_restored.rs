@@ -52,6 +52,7 @@ fn backups_can_be_restored() -> Result<()> {
             .then(|| restore_across_a_failover(&fixture, &source, &store))
             .transpose()?;
         is_verified(&source)?;
+        lower_retention_needs_approval(&source)?;
         report(&source.wait_true("Protected")?);
 
         let password = binding(&fixture, "source")?
@@ -62,6 +63,7 @@ fn backups_can_be_restored() -> Result<()> {
             "copy",
             &json!({"storeName": store, "backupName": "by-hand"}),
         )?;
+        remove_restore_from_early(&copy)?;
         report(&verify_restored_records(&fixture, &copy, 100)?);
         copy.verify(CONCURRENT, acknowledged)?;
         check_password_refused(&fixture, &copy, &password)?;
@@ -89,6 +91,27 @@ fn backups_can_be_restored() -> Result<()> {
         store::remove(&fixture.kubectl)?;
     }
     Ok(())
+}
+
+/// With manual approval, an edit that would delete backups waits, and a revert discards it.
+fn lower_retention_needs_approval(source: &Database) -> Result<()> {
+    source.edit(&json!({"changes": {"approval": "Manual"}, "backup": {"retention": {}}}))?;
+    let (_, _, message) = wait_for("the reason WaitingForApproval", LIMIT, || {
+        let ready = source.condition("Ready")?;
+        Ok(ready.filter(|it| it.1 == "WaitingForApproval"))
+    })?;
+    ensure!(message.contains("deletes backups"), "{message}");
+    source.edit(&json!({"changes": null, "backup": {"retention": null}}))?;
+    source.wait_ready(source.profile.members)
+}
+
+/// Removes `restoreFrom` as soon as the restore has started. The restore must still complete.
+fn remove_restore_from_early(copy: &Database) -> Result<()> {
+    wait_for("an accepted spec", LIMIT, || {
+        let is_accepted = copy.get()?["status"]["acceptedSpec"].is_object();
+        Ok(is_accepted.then_some(()))
+    })?;
+    copy.edit(&json!({"restoreFrom": null}))
 }
 
 fn is_verified(source: &Database) -> Result<()> {

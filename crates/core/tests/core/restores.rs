@@ -409,6 +409,13 @@ fn removing_restore_from_does_not_bootstrap_an_empty_database() {
     fixture.settle();
     fixture.assert("Ready", "False Restoring");
     assert!(matches!(fixture.task(), Some(Task::Restore(..))));
+
+    // The bootstrap precedes the verification, which must still report its result.
+    fixture.answer(&json!({"restored": {"backup": "nightly", "time": fixture.now}}));
+    fixture.world.restored = true;
+    fixture.world.settle();
+    fixture.settle();
+    fixture.assert("Restored", "True");
 }
 
 #[test]

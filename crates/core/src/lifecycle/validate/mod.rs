@@ -96,8 +96,11 @@ impl Validation {
     pub(crate) fn spec_to_record(&self, snapshot: &Snapshot) -> Option<DatabaseSpec> {
         let database = &snapshot.database;
         if self.refusals.is_empty() && self.held.as_ref().is_none_or(|it| !it.is_edit) {
-            // Without the restore, the first clients would get empty or partial data.
+            // Without the restore, the first clients would get empty or partial data. A verification
+            // in progress also completes, but one that cannot run must not keep the field forever.
             let keeps_restore = origin::is_loading(database)
+                || origin::restored_condition(database)
+                    .is_some_and(|it| it.reason == Reason::Restoring)
                 || (self.effective.iter())
                     .any(|it| bootstrap_record::was_never_open(snapshot, &it.manifest));
             let mut spec = database.spec.clone();
