@@ -504,6 +504,18 @@ impl Database {
     pub fn is_spec_refused(&self) -> bool {
         self.status.as_ref().is_some_and(|it| it.spec_refused)
     }
+
+    /// Returns the last spec that the operator accepted, or `None` if it has accepted none yet.
+    pub fn accepted_spec(&self) -> Option<&DatabaseSpec> {
+        self.status.as_ref()?.accepted_spec.as_deref()
+    }
+
+    /// Returns `importFrom` of the current spec and of the last accepted spec, in that order. The
+    /// latter stays in effect while an edit is refused or awaits approval.
+    pub fn imports(&self) -> impl Iterator<Item = &ImportFrom> {
+        let specs = [&self.spec].into_iter().chain(self.accepted_spec());
+        specs.filter_map(|spec| spec.import_from.as_deref())
+    }
 }
 
 /// Reference to the binding Secret in the namespace of the Database.

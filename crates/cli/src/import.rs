@@ -62,11 +62,18 @@ pub async fn run(client: Client, Arguments { step }: Arguments) -> Result<()> {
         ..
     }) = &step;
     let (database, name) = (target.get_running(&client).await?, &target.database);
+    let is_removal_pending =
+        database.spec.import_from.is_none() && database.imports().next().is_some();
     let ImportStatus { phase, attempt, .. } =
         *database.status.and_then(|it| it.import).unwrap_or_default();
     ensure!(
         !phase.is_open(),
         "Database {name} has already completed its cutover"
+    );
+    ensure!(
+        !is_removal_pending,
+        "spec.importFrom was removed from Database {name} in an edit that is not applied yet. \
+         Approve or correct that edit to cancel the import"
     );
     let from = database.spec.import_from.with_context(|| {
         format!("Database {name} has no spec.importFrom. Create a new Database with that field")

@@ -233,12 +233,10 @@ fn check_window(database: &Database, time: Option<Timestamp>, now: Timestamp) ->
 /// Returns the manifest of a new Database `name` that is sized and configured like `source`, and
 /// restored from its backups.
 pub fn restored_copy(source: &Database, name: &str, from: &RestoreFrom) -> Value {
-    let status = source.status.as_ref();
-    let accepted = status.and_then(|it| it.accepted_spec.as_deref());
-    let all = json!(accepted.unwrap_or(&source.spec));
+    let all = json!(source.accepted_spec().unwrap_or(&source.spec));
     let copied = COPIED_FIELDS.map(|field| (field, all[field].clone()));
     let mut spec: Value = copied.into_iter().collect();
-    let running = status.and_then(|it| it.class_version.as_deref());
+    let running = (source.status.as_ref()).and_then(|it| it.class_version.as_deref());
     spec["version"] = json!(running.or(class_version(source)));
     spec["restoreFrom"] = json!(from);
     if let Some(mode) = all["tls"].get("mode") {

@@ -89,8 +89,7 @@ pub async fn plan(
     // The pending plan for a spec change is recomputed below. The pending plan for the last step of
     // an upgrade stays valid while the spec is unchanged.
     let status = database.status.as_ref();
-    let is_as_accepted =
-        status.is_some_and(|it| it.accepted_spec.as_deref() == Some(&database.spec));
+    let is_as_accepted = database.accepted_spec() == Some(&database.spec);
     let is_upgrading = status.is_some_and(|it| {
         it.blue_green.is_some() || it.groups.iter().any(|group| group.upgrade.is_some())
     });

@@ -418,7 +418,7 @@ fn stage_upgrade(subject: Subject<'_>, upgrade: Option<&BlueGreen>, step: &mut S
 /// The spec of a blue/green upgrade's staging Database.
 fn upgrade_spec(subject: Subject<'_>, version: &str) -> DatabaseSpec {
     let database = subject.database();
-    let accepted = (database.status.as_ref()).and_then(|it| it.accepted_spec.as_deref());
+    let accepted = database.accepted_spec();
     // A live import needs the default durability, which two members cannot provide. The target's
     // own values apply again after the switch.
     let mut spec = DatabaseSpec {

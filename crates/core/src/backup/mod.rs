@@ -206,7 +206,7 @@ pub fn step(facts: &Facts<'_>) -> Step {
             // Leave a running mover alone until the desired state is known again.
             step.job = facts.mover.and_then(mover::job_of).map(str::to_owned);
             // The acceptance of a first spec changes the status, which triggers a reconcile.
-            let is_accepted = database.status.iter().any(|it| it.accepted_spec.is_some());
+            let is_accepted = database.accepted_spec().is_some();
             step.requeue_after = Some(if is_accepted {
                 REQUEUE_BUSY
             } else {
@@ -235,14 +235,8 @@ fn plan_database(
     step: &mut Step,
 ) {
     let database = &snapshot.database;
-    // Keep the inherited settings while the store is missing. Otherwise members would discard their
-    // spools, including unarchived log segments.
     let own = backup_settings::own(database);
-    let spooled = archive_settings(database)
-        .filter(|it| own.is_none() && facts.store_access.store(&it.store_name).is_err());
-    let inherited = spooled
-        .cloned()
-        .or_else(|| facts.store_access.default_for(database));
+    let inherited = facts.store_access.inherited_settings(database);
     let subject = Subject {
         snapshot,
         desired,

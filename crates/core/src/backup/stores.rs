@@ -14,6 +14,7 @@ use kube::core::{Selector, SelectorExt as _};
 use crate::model::reason::{Refusal, refuse};
 use crate::model::snapshot::label;
 use crate::records::backup_settings;
+use crate::records::origin::archive_settings;
 
 /// The BackupStores, and the identity of the namespace that requests access.
 #[derive(Clone, Copy, Debug)]
@@ -107,6 +108,20 @@ impl<'a> StoreAccess<'a> {
              administrator to add it to spec.volumeSnapshotClassNames of a BackupStore"
         );
         Err(refuse(Reason::SnapshotClassNotFound, message))
+    }
+
+    /// Returns the inherited backup settings that are in effect, if the Database has none of its own.
+    pub(super) fn inherited_settings(self, database: &Database) -> Option<BackupSettings> {
+        let previous = backup_settings::inherited(database);
+        if previous.is_none_or(|it| self.store(&it.store_name).is_ok()) {
+            return backup_settings::inherit(database, self.default_for(database));
+        }
+        // Keep the inherited settings while the store is missing. Otherwise members would discard
+        // their spools, including unarchived log segments.
+        let spooled =
+            archive_settings(database).filter(|_| backup_settings::own(database).is_none());
+        (spooled.cloned())
+            .or_else(|| backup_settings::inherit(database, Some(self.default_for(database)?)))
     }
 
     /// Returns the backup settings that a Database without `spec.backup` inherits: the default

@@ -179,10 +179,7 @@ fn verification_database(
     replay_until: Option<Timestamp>,
 ) -> Database {
     let (database, desired) = (subject.database(), subject.desired);
-    let accepted = database
-        .status
-        .as_ref()
-        .and_then(|status| status.accepted_spec.as_deref());
+    let accepted = database.accepted_spec();
     let fewest = desired
         .components
         .iter()

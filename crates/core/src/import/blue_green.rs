@@ -71,7 +71,7 @@ pub(crate) fn advance(
     let database = &snapshot.database;
     let stored = staging::blue_green(database);
     let target = validate::blue_green_target(snapshot);
-    let accepted = (database.status.as_ref()).and_then(|it| it.accepted_spec.as_deref());
+    let accepted = database.accepted_spec();
     let Some((target, spec)) =
         target.zip(accepted.filter(|it| it.version == database.spec.version))
     else {

@@ -40,7 +40,7 @@ pub(super) fn access(
     from: &ImportFrom,
 ) -> Result<Access, Unavailable> {
     let name = from.database_name.clone().unwrap_or_default();
-    let source = snapshot.objects.import_source.as_ref();
+    let source = snapshot.objects.import_sources.get(&name);
     let Some((source, binding)) = source.and_then(|it| Some((it, it.binding.as_ref()?))) else {
         return Err(Unavailable::Missing(name));
     };
@@ -85,12 +85,12 @@ pub(super) fn access(
 
 /// Whether the import's source was a Database that no longer exists, so that no cleanup can succeed.
 pub(super) fn is_deleted(snapshot: &Snapshot) -> bool {
-    let from = snapshot.database.spec.import_from.as_ref();
+    let from = snapshot.database.imports().next();
     let Some(name) = from.and_then(|it| it.database_name.as_ref()) else {
         return false;
     };
     // The deletion of the importing Database removes the record before the finalizer.
     let credentials = ImportRecord::of(snapshot).and_then(|it| it.credentials);
-    snapshot.objects.import_source.is_none()
+    !snapshot.objects.import_sources.contains_key(name)
         && credentials.is_none_or(|it| it.connection.host == database_host(snapshot, name))
 }

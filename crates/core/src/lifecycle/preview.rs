@@ -113,11 +113,7 @@ pub(crate) fn preview(snapshot: &Snapshot, before: Option<&Desired>, desired: &D
             .collect(),
         ..Preview::default()
     };
-    let accepted = snapshot
-        .database
-        .status
-        .as_ref()
-        .and_then(|it| it.accepted_spec.as_ref());
+    let accepted = snapshot.database.accepted_spec();
     preview.stops = accepted
         .filter(|it| it.stopped != desired.stopped)
         .map(|_| desired.stopped);

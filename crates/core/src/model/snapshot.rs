@@ -145,8 +145,9 @@ pub struct Objects {
     /// The staging Database of an in-place restore or a blue/green upgrade or, seen from that
     /// Database, its target.
     pub counterpart: Option<Counterpart>,
-    /// The Database that `spec.importFrom.databaseName` names.
-    pub import_source: Option<Counterpart>,
+    /// The Databases that `importFrom.databaseName` names in the current or the last accepted spec,
+    /// by name.
+    pub import_sources: BTreeMap<String, Counterpart>,
 }
 
 /// Another Database in the same namespace, with its objects.

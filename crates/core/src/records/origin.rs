@@ -39,8 +39,8 @@ pub(crate) fn completed_switch(database: &Database) -> Option<&InPlace> {
 /// Returns the Database's `spec.restoreFrom`, or `None` once an in-place restore has replaced that
 /// data. If the field was removed, its value stays in effect while the accepted spec contains it.
 pub(crate) fn of(database: &Database) -> Option<&RestoreFrom> {
-    let accepted = || database.status.as_ref()?.accepted_spec.as_deref();
-    let from = (database.spec.restore_from.as_ref()).or_else(|| accepted()?.restore_from.as_ref());
+    let accepted = || database.accepted_spec()?.restore_from.as_ref();
+    let from = database.spec.restore_from.as_ref().or_else(accepted);
     from.filter(|_| completed_switch(database).is_none())
 }
 

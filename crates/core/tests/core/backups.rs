@@ -6,6 +6,7 @@ use backlot_api::{BackupStore, DatabaseBackup, labels};
 use backlot_core::backup::{self, BackupAction, archiver};
 use backlot_core::database::reconcile;
 use backlot_core::lifecycle::validate;
+use backlot_core::records::backup_settings;
 use backlot_standard::backup::{LogState, LogStatus};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -335,6 +336,88 @@ fn manual_approval_holds_backup_edits_that_delete_backups_or_restart_members() {
         fixture.world.approve_pending();
         assert_ne!(next_backup_policy(&mut fixture, "c"), original, "{edit}");
     }
+}
+
+#[test]
+fn manual_approval_holds_the_end_of_each_kind_of_protection() {
+    let snapshots = |count| json!({"volumeSnapshotClassName": "fast", "retentionCount": count});
+    for (field, before, after) in [
+        ("logArchive", json!(true), json!(false)),
+        ("verify", json!("Daily"), json!(null)),
+        ("volumeSnapshots", snapshots(5), json!(null)),
+        ("volumeSnapshots", snapshots(5), snapshots(2)),
+    ] {
+        let backup = json!({"storeName": "vault", field: before});
+        let spec = json!({"members": 1, "backup": backup, "changes": {"approval": "Manual"}});
+        let mut world = Fixture::new(spec).world;
+        world.settle();
+        let original = world.database.spec.backup.clone();
+
+        world.edit(json!({"backup": {field: after}}));
+        world.settle();
+        let in_effect = backup_settings::effective(&world.database);
+        assert_eq!(in_effect, original.as_ref(), "{field}: {after}");
+
+        world.approve_pending();
+        world.settle();
+        let in_effect = backup_settings::effective(&world.database);
+        assert_ne!(in_effect, original.as_ref(), "{field}: {after}");
+    }
+}
+
+#[test]
+fn manual_approval_keeps_an_inherited_policy_whose_change_deletes_backups_or_restarts_members() {
+    let low = json!({"retention": {"daily": 10}});
+    let archived = json!({"retention": {"daily": 30}, "logArchive": true});
+    for (default_policy, reported) in [
+        (low, "retention.daily 30 → 10"),
+        (archived, "log archiving enabled"),
+        (json!(null), "default policy removed"),
+    ] {
+        let mut fixture = Fixture::new(json!({"members": 1, "changes": {"approval": "Manual"}}));
+        fixture.stores[0].spec.default_policy = read(json!({"retention": {"daily": 20}}));
+        next_backup_policy(&mut fixture, "a");
+        fixture.stores[0].spec.default_policy = read(json!({"retention": {"daily": 30}}));
+        let original = next_backup_policy(&mut fixture, "b");
+        assert_eq!(original.0.unwrap().daily, 30);
+
+        fixture.stores[0].spec.default_policy = read(default_policy);
+        assert_eq!(
+            next_backup_policy(&mut fixture, "c"),
+            original,
+            "{reported}"
+        );
+        let protected = fixture.world.condition("Protected");
+        assert!(protected.starts_with("True"), "{protected}");
+        assert!(protected.contains(reported), "{protected}");
+
+        fixture.world.edit(json!({"changes": null}));
+        fixture.world.settle();
+        fixture.settle();
+        let in_effect = backup_settings::effective(&fixture.world.database);
+        let default_policy = fixture.stores[0].spec.default_policy.as_ref();
+        assert_eq!(in_effect.map(|it| &it.policy), default_policy);
+    }
+}
+
+#[test]
+fn manual_approval_withholds_only_the_disruptive_part_of_a_default_policy() {
+    let mut fixture = Fixture::new(json!({"members": 1, "changes": {"approval": "Manual"}}));
+    fixture.stores[0].spec.default_policy = read(json!({"retention": {"daily": 30}}));
+    next_backup_policy(&mut fixture, "a");
+
+    let mut successor = fixture.stores[0].clone();
+    successor.metadata.name = Some("successor".into());
+    successor.spec.default_policy = read(json!({"retention": {"daily": 14, "monthly": 12}}));
+    fixture.stores[0].spec.default_policy = None;
+    fixture.stores.push(successor);
+    fixture.settle();
+    let in_effect = backup_settings::effective(&fixture.world.database).unwrap();
+    let retention = in_effect.policy.retention.unwrap();
+    assert_eq!(in_effect.store_name, "successor");
+    assert_eq!((retention.daily, retention.monthly), (30, 12));
+    let protected = fixture.world.condition("Protected");
+    assert!(protected.contains("retention.daily 30 → 14"), "{protected}");
 }
 
 #[test]

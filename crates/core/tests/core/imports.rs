@@ -317,6 +317,18 @@ fn a_database_that_follows_its_source_is_not_stopped() {
 }
 
 #[test]
+fn a_refused_edit_does_not_cancel_an_import_or_hide_its_source() {
+    let mut world = following();
+    world.edit(json!({"importFrom": null, "members": 1000}));
+    expect(&mut world, ImportPhase::AwaitingCutover);
+    // The operator reads the source Databases that this function names.
+    assert_eq!(world.database.imports().count(), 1);
+    world.edit(json!({"members": 3}));
+    expect(&mut world, ImportPhase::Cancelled);
+    assert_eq!(world.database.imports().count(), 0);
+}
+
+#[test]
 fn a_members_text_cannot_fill_the_status() {
     for bytes in [2000, 250_000] {
         let mut world = importing();

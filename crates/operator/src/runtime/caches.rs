@@ -389,8 +389,7 @@ impl Caches {
 
 /// The ConfigMaps and Secrets that the current or the last accepted spec refers to.
 fn sources_of(database: &Database) -> impl Iterator<Item = Source> {
-    let status = database.status.iter();
-    let accepted = status.filter_map(|status| status.accepted_spec.as_deref());
+    let accepted = database.accepted_spec().into_iter();
     accepted.chain([&database.spec]).flat_map(Source::all_of)
 }
 

@@ -49,13 +49,11 @@ fn plan_fields(spec: &DatabaseSpec) -> DatabaseSpec {
     }
 }
 
-fn accepted_spec(snapshot: &Snapshot) -> Option<&DatabaseSpec> {
-    snapshot.database.status.as_ref()?.accepted_spec.as_deref()
-}
-
 fn is_edited(snapshot: &Snapshot) -> bool {
     let spec = &snapshot.database.spec;
-    accepted_spec(snapshot)
+    snapshot
+        .database
+        .accepted_spec()
         .is_some_and(|accepted| accepted != spec && plan_fields(accepted) != plan_fields(spec))
         || backup_settings::is_edit_held(&snapshot.database)
 }
@@ -133,7 +131,7 @@ fn hash(snapshot: &Snapshot, before: &Desired, desired: &Desired) -> String {
         .as_ref()
         .and_then(|it| it.last_approved_plan.as_ref());
     let specs = (
-        accepted_spec(snapshot).map(plan_fields),
+        snapshot.database.accepted_spec().map(plan_fields),
         plan_fields(&snapshot.database.spec),
     );
     let database = &snapshot.database;

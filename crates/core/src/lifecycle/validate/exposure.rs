@@ -37,14 +37,7 @@ fn why_not_allowed(draft: &Draft<'_>, kind: ExposureType) -> Option<String> {
 }
 
 fn accepted(snapshot: &Snapshot) -> Option<&Exposure> {
-    snapshot
-        .database
-        .status
-        .as_ref()?
-        .accepted_spec
-        .as_ref()?
-        .exposure
-        .as_ref()
+    snapshot.database.accepted_spec()?.exposure.as_ref()
 }
 
 /// Whether `spec.exposure` differs from the last accepted spec and no client Service is exposed.

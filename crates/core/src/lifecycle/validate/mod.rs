@@ -109,7 +109,7 @@ impl Validation {
             }
             return Some(spec);
         }
-        let mut spec = *database.status.as_ref()?.accepted_spec.clone()?;
+        let mut spec = database.accepted_spec()?.clone();
         if self.approved.is_some() || !backup_settings::is_edit_held(database) {
             spec.backup.clone_from(&database.spec.backup);
         }
@@ -242,8 +242,7 @@ pub fn routed(snapshot: &Snapshot) -> Option<Desired> {
 
 /// Returns the durability of the last accepted spec, if that spec differs from the current one.
 pub(crate) fn accepted_durability(snapshot: &Snapshot) -> Option<DurabilityLevel> {
-    let status = snapshot.database.status.as_ref()?;
-    let is_other = status.accepted_spec.as_deref() != Some(&snapshot.database.spec);
+    let is_other = snapshot.database.accepted_spec()? != &snapshot.database.spec;
     accepted(snapshot).filter(|_| is_other)?.durability
 }
 
@@ -251,13 +250,13 @@ pub(crate) fn accepted_durability(snapshot: &Snapshot) -> Option<DurabilityLevel
 /// `deletionPolicy` come from the current spec.
 fn accepted(snapshot: &Snapshot) -> Option<Desired> {
     let image = version::accepted(snapshot)?;
-    let accepted = snapshot.database.status.as_ref()?.accepted_spec.clone()?;
+    let accepted = snapshot.database.accepted_spec()?;
     let now = &snapshot.database.spec;
     let spec = DatabaseSpec {
         paused: now.paused,
         stopped: now.stopped,
         deletion_policy: now.deletion_policy,
-        ..*accepted
+        ..accepted.clone()
     };
     let draft = Draft::parse(snapshot, &spec, image);
     draft.identity_errors.is_empty().then(|| draft.accept())

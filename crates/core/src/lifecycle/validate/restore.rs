@@ -85,10 +85,7 @@ pub(super) fn masking_keeps_settings(draft: &Draft<'_>) -> Vec<Refusal> {
             .collect();
         (spec.config.clone(), components)
     };
-    let accepted = database
-        .status
-        .as_ref()
-        .and_then(|it| it.accepted_spec.as_deref());
+    let accepted = database.accepted_spec();
     if !is_masking || accepted.is_none_or(|it| settings(it) == settings(draft.spec)) {
         return vec![];
     }

@@ -159,11 +159,13 @@ pub(super) fn lower_memory_holds_the_data(draft: &Draft<'_>) -> Vec<Refusal> {
 /// Whether a component's storage size is smaller than in the last accepted spec. Existing claims
 /// are not compared, because a manually expanded volume is allowed.
 pub(super) fn is_lowered(draft: &Draft<'_>, part: &draft::ComponentDraft<'_>) -> bool {
-    let status = draft.snapshot.database.status.as_ref();
-    let accepted = status.and_then(|status| status.accepted_spec.as_ref());
-    accepted.is_some_and(|accepted| {
-        part.storage.value.parsed < draft::part(accepted, part.component).storage.value.parsed
-    })
+    draft
+        .snapshot
+        .database
+        .accepted_spec()
+        .is_some_and(|accepted| {
+            part.storage.value.parsed < draft::part(accepted, part.component).storage.value.parsed
+        })
 }
 
 /// Parses `spec.storage.autoGrow`. Returns `None` if it is unset or invalid.

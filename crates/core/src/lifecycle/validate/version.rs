@@ -209,18 +209,11 @@ fn version_change_blocker(
             "the upgrade from {} to {} is still in progress",
             it.from, it.to
         )),
-        None if snapshot
-            .database
-            .status
-            .as_ref()
-            .is_none_or(|it| it.accepted_spec.is_none()) =>
-        {
-            Some(
-                "retained volumes must be adopted with the version that wrote them, and \
+        None if snapshot.database.accepted_spec().is_none() => Some(
+            "retained volumes must be adopted with the version that wrote them, and \
                  upgraded afterwards"
-                    .to_owned(),
-            )
-        }
+                .to_owned(),
+        ),
         None => line_change_blocker(snapshot, from, to)
             .or_else(|| strategy_blocker(snapshot, running, target).map(str::to_owned)),
     }

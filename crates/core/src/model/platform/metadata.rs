@@ -36,7 +36,7 @@ impl Platform {
     /// Adds the labels and annotations configured in `inheritedMetadata` to a new object. Only the
     /// accepted spec of `database` is used, never a refused one.
     pub fn add_metadata(&self, object: &mut ObjectMeta, kind: &str, database: Option<&Database>) {
-        let accepted = database.and_then(|it| it.status.as_ref()?.accepted_spec.as_ref());
+        let accepted = database.and_then(Database::accepted_spec);
         let own = accepted.map(|spec| spec.inherited_metadata.clone());
         let changes = Changes::new(object, self.metadata(kind, &own.unwrap_or_default()));
         for (entries, changes) in [

@@ -139,8 +139,10 @@ impl<A: Agents> Operator<A> {
         // once.
         let objects = Objects {
             counterpart: self.caches.counterpart(&database),
-            import_source: (database.spec.import_from.as_ref())
-                .and_then(|from| self.caches.neighbor(&database, from.database_name.clone()?)),
+            import_sources: (database.imports())
+                .filter_map(|from| from.database_name.clone())
+                .filter_map(|name| Some((name.clone(), self.caches.neighbor(&database, name)?)))
+                .collect(),
             sources: Some(self.caches.sources(&database)),
             ..self.caches.objects(key)
         };
