@@ -264,14 +264,12 @@ fn everything_at_once(_: &Fixture, loads: &mut [Load]) -> Result<()> {
     // Kill the operator once per Database, when its rolling update has started.
     let (operator, mut killed_at) = (Kubectl::new("backlot-system"), vec![]);
     wait_for("every upgrade has begun", LIMIT, || {
-        let is_updating = |load: &Load| {
-            Ok(load.database.get()?["status"]["groups"]
-                .to_string()
-                .contains("\"Update\""))
-        };
         for load in loads.iter() {
-            let is_at_it: Result<bool> = is_updating(load);
-            if !killed_at.contains(&load.database.name) && is_at_it? {
+            if killed_at.contains(&load.database.name) {
+                continue;
+            }
+            let status = load.database.get()?["status"].take();
+            if status["groups"].to_string().contains("\"Update\"") {
                 operator.run(&[
                     "delete",
                     "pods",
@@ -281,10 +279,15 @@ fn everything_at_once(_: &Fixture, loads: &mut [Load]) -> Result<()> {
                     "--grace-period=0",
                 ])?;
                 killed_at.push(load.database.name.clone());
+            } else if let Some(hash) = status["pendingPlan"]["hash"].as_str() {
+                // An upgrade that passes its point of no return with a member starts only after an
+                // approval.
+                load.order("approve", &[hash])?;
             }
         }
         Ok((killed_at.len() == loads.len()).then_some(()))
-    })?;
+    })
+    .with_context(|| String::from_iter(loads.iter().map(|it| it.database.diagnostics())))?;
     each(loads, |load| {
         load.approve_all()?;
         load.members = load.database.profile.grown;
