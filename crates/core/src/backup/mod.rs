@@ -258,6 +258,7 @@ fn plan_database(
         }
         presence::advance(facts, subject, &mut status, step);
         verdict::update_stopped_status(facts, subject, &mut status);
+        verdict::report_withheld_changes(facts, subject, &mut status);
         if subject.settings.is_some() {
             step.requeue_after.get_or_insert(REQUEUE_IDLE);
         }
@@ -272,6 +273,7 @@ fn plan_database(
         volume_snapshots::advance(snapshot_facts, subject, step);
     }
     verdict::update_status([facts, snapshot_facts], subject, &mut status);
+    verdict::report_withheld_changes(facts, subject, &mut status);
     let backup = status.backup.get_or_insert_default();
     if inherited.is_some() || !backup_settings::is_being_added(database) {
         backup.inherited.clone_from(&inherited);
@@ -401,9 +403,13 @@ impl<'a> Subject<'a> {
 
     /// Whether log archiving is enabled and supported by the image.
     fn archives(self) -> bool {
+        self.has_log() && self.settings.is_some_and(|it| it.policy.log_archive)
+    }
+
+    /// Whether the engine has a log that can be archived.
+    fn has_log(self) -> bool {
         let backup = self.desired.manifest.backup.as_ref();
         backup.is_some_and(|it| it.spool.is_some())
-            && self.settings.is_some_and(|it| it.policy.log_archive)
     }
 
     /// Returns the backups of the Database's current cluster UID in its configured BackupStore,

@@ -112,16 +112,13 @@ impl<'a> StoreAccess<'a> {
 
     /// Returns the inherited backup settings that are in effect, if the Database has none of its own.
     pub(super) fn inherited_settings(self, database: &Database) -> Option<BackupSettings> {
-        let previous = backup_settings::inherited(database);
-        if previous.is_none_or(|it| self.store(&it.store_name).is_ok()) {
-            return backup_settings::inherit(database, self.default_for(database));
-        }
         // Keep the inherited settings while the store is missing. Otherwise members would discard
         // their spools, including unarchived log segments.
-        let spooled =
-            archive_settings(database).filter(|_| backup_settings::own(database).is_none());
+        let spooled = archive_settings(database).filter(|it| {
+            backup_settings::own(database).is_none() && self.store(&it.store_name).is_err()
+        });
         (spooled.cloned())
-            .or_else(|| backup_settings::inherit(database, Some(self.default_for(database)?)))
+            .or_else(|| backup_settings::inherit(database, self.default_for(database)))
     }
 
     /// Returns the backup settings that a Database without `spec.backup` inherits: the default

@@ -89,45 +89,63 @@ pub(super) fn update_status(
             || it.reason == Reason::LogArchiveLagging && is_behind
     };
     parts.sort_by_key(|part| !part.as_ref().is_err_and(has_alert));
-    set_protected(facts, subject, status, parts.into_iter().collect());
+    set_protected(subject, status, parts.into_iter().collect());
 }
 
-/// Returns the part of the message that lists the changes of the default policy that manual approval
-/// withholds from the Database. Empty if there are none.
-fn withheld_default_note(facts: &Facts<'_>, subject: Subject<'_>) -> String {
+/// Ends the message of `Protected` with the changes of the default policy that manual approval
+/// withholds from the Database, if there are any.
+pub(super) fn report_withheld_changes(
+    facts: &Facts<'_>,
+    subject: Subject<'_>,
+    status: &mut DatabaseStatus,
+) {
+    const PREFIX: &str = ". These changes of the default backup policy are not applied";
+    let Some(protected) = (status.conditions.iter_mut()).find(|it| it.type_ == PROTECTED) else {
+        return;
+    };
+    // A stopped Database keeps its previous message.
+    if let Some(start) = protected.message.find(PREFIX) {
+        protected.message.truncate(start);
+    }
+    let changes = withheld_changes(facts, subject).join(", ");
+    if !changes.is_empty() {
+        protected.message = format!(
+            "{}{PREFIX}, because spec.changes.approval is Manual: {changes}. Set spec.backup to \
+             the policy that you want",
+            protected.message
+        );
+    }
+}
+
+fn withheld_changes(facts: &Facts<'_>, subject: Subject<'_>) -> Vec<String> {
     let (database, stores) = (subject.database(), facts.store_access);
     let is_inherited = |it: &&BackupSettings| {
         backup_settings::own(database).is_none() && stores.store(&it.store_name).is_ok()
     };
     let Some(settings) = subject.settings.filter(is_inherited) else {
-        return String::new();
+        return vec![];
     };
-    let changes = match stores.default_for(database) {
-        Some(to) => backup_settings::disruptive_differences(Some(&settings.policy), &to.policy),
-        None => vec!["default policy removed".to_owned()],
+    let Some(mut default) = stores.default_for(database) else {
+        return vec!["default policy removed".to_owned()];
     };
-    if changes.is_empty() {
-        return String::new();
+    // The setting has no effect on an engine without a log.
+    if !subject.has_log() {
+        default.policy.log_archive = settings.policy.log_archive;
     }
-    format!(
-        ". These changes of the default backup policy are not applied, because \
-         spec.changes.approval is Manual: {}. Set spec.backup to the policy that you want",
-        changes.join(", ")
-    )
+    backup_settings::disruptive_differences(Some(&settings.policy), &default.policy)
 }
 
 fn set_protected(
-    facts: &Facts<'_>,
     subject: Subject<'_>,
     status: &mut DatabaseStatus,
     verdict: Result<String, Refusal>,
 ) {
-    let (is_protected, reason, message) = match verdict {
-        Ok(message) => (true, Reason::BackedUp, message),
-        Err(Refusal { reason, message }) => (false, reason, message),
-    };
-    let message = message + &withheld_default_note(facts, subject);
-    subject.set_condition(status, (PROTECTED, is_protected, reason, &message));
+    match verdict {
+        Ok(message) => subject.set_condition(status, (PROTECTED, true, Reason::BackedUp, &message)),
+        Err(Refusal { reason, message }) => {
+            subject.set_condition(status, (PROTECTED, false, reason, &message));
+        }
+    }
 }
 
 /// Updates the backup status of a stopped Database, whose members no longer report their log
@@ -148,7 +166,7 @@ pub(super) fn update_stopped_status(
     }
     let store = (subject.settings).map(|it| facts.store_access.store(&it.store_name));
     if let Err(refusal) = store.transpose().and(presence::verdict(facts, subject)) {
-        return set_protected(facts, subject, status, Err(refusal));
+        return set_protected(subject, status, Err(refusal));
     }
     let last_check = presence::last_check(facts, subject);
     let last_verification = verification::last(facts, subject);
@@ -179,7 +197,7 @@ pub(super) fn update_stopped_status(
         let verdict = check_verification(&at_stop, subject, settings, verified)
             .and(preflight::is_restorable(&at_stop, subject))
             .and(check_backups(&at_stop, subject, settings));
-        set_protected(facts, subject, status, verdict);
+        set_protected(subject, status, verdict);
     }
     let has_log = subject.archives() && super::archive_settings(subject.database()).is_some();
     let Some(stop) = status.stop.clone().filter(|_| has_log) else {

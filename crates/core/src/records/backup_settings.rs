@@ -158,8 +158,7 @@ fn retention_counts(policy: &BackupPolicy) -> [(&'static str, Option<u32>); 5] {
     ]
 }
 
-/// Returns the settings that the Database last inherited from a BackupStore.
-pub(crate) fn inherited(database: &Database) -> Option<&BackupSettings> {
+fn inherited(database: &Database) -> Option<&BackupSettings> {
     let status = database.status.as_ref()?;
     status.backup.as_ref()?.inherited.as_ref()
 }

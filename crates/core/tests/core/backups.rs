@@ -421,6 +421,31 @@ fn manual_approval_withholds_only_the_disruptive_part_of_a_default_policy() {
 }
 
 #[test]
+fn withheld_changes_survive_a_missing_store_and_are_reported_while_stopped() {
+    let mut fixture = Fixture::new(json!({"members": 1, "changes": {"approval": "Manual"}}));
+    let set_daily = |fixture: &mut Fixture, daily: u32| {
+        fixture.stores[0].spec.default_policy = read(json!({"retention": {"daily": daily}}));
+        fixture.settle();
+        fixture.world.condition("Protected")
+    };
+    set_daily(&mut fixture, 30);
+    let original = next_backup_policy(&mut fixture, "a");
+    set_daily(&mut fixture, 10);
+
+    let stores = std::mem::take(&mut fixture.stores);
+    fixture.settle();
+    fixture.assert("Protected", "False StoreNotFound");
+    fixture.stores = stores;
+    assert_eq!(next_backup_policy(&mut fixture, "b"), original);
+
+    fixture.world.edit(json!({"stopped": true}));
+    fixture.world.settle();
+    let protected = set_daily(&mut fixture, 5);
+    assert!(protected.contains("30 → 5") && !protected.contains("30 → 10"));
+    assert!(!set_daily(&mut fixture, 30).contains("not applied"));
+}
+
+#[test]
 fn a_longer_retention_needs_no_approval_and_the_preview_lists_restarts_for_archiving() {
     let backup = json!({"storeName": "vault"});
     let spec = json!({"members": 3, "backup": backup, "changes": {"approval": "Manual"}});
