@@ -15,6 +15,10 @@ const FIND_ENGINE: &str = "engine=$(for of in /proc/[0-9]*; do
     case $(tr '\\0' ' ' <$of/cmdline) in *' launch '*) cat $of/task/*/children ;; esac
 done 2>/dev/null)";
 
+/// An action for [`restart_by`] that suspends the engine. It includes the process group, because some
+/// engines run their server as the child of a launcher.
+pub const SUSPEND_ENGINE: &str = "for one in $engine; do kill -s STOP -- $one -$one; done";
+
 /// Runs the shell command `action` with the engine's process ID in `$engine`, and waits until the
 /// engine has restarted.
 ///

@@ -152,6 +152,16 @@ impl Load {
         outcome.map(|_| approvals)
     }
 
+    /// Approves the plan with this hash. Unlike `kubectl backlot approve`, it returns at once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the Database cannot be patched.
+    pub fn approve_without_waiting(&self, hash: &str) -> Result<()> {
+        let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": hash}}});
+        (self.database.kubectl).patch("database", &self.database.name, &approval)
+    }
+
     /// Starts the background writer and returns the start time.
     ///
     /// # Errors
@@ -277,10 +287,9 @@ impl Load {
     ///
     /// # Errors
     ///
-    /// Fails if the profile's memory is neither `1Gi` nor given in `Mi`.
+    /// Fails if the profile's memory is not a whole number of `Mi` or `Gi`.
     pub fn memory(&self, more: u64) -> Result<u64> {
-        let mib = self.database.profile.memory.replace("1Gi", "1024Mi");
-        Ok(mib.trim_end_matches("Mi").parse::<u64>()? + more)
+        Ok(self.database.profile.memory_mib()? + more)
     }
 
     /// Checks that the cgroup memory limit of every member is `mib` MiB.

@@ -65,6 +65,10 @@ pub struct Profile {
     /// `test/client`.
     #[serde(default)]
     pub grants: Option<[Grant; 2]>,
+    /// A grant without access to the test records. Needed only if the engine rejects the read grant
+    /// with the name `app`, for example because no such object exists.
+    #[serde(default)]
+    pub unrelated_grant: Option<Grant>,
     /// DatabaseObjects to test. Each may depend on earlier ones.
     #[serde(default)]
     pub objects: Vec<ObjectCase>,
@@ -245,6 +249,18 @@ impl Profile {
                 tls_restarts: manifest.tls.map(|it| !it.restarts.is_empty()),
             },
             ..profile
+        })
+    }
+
+    /// Returns the memory of a member in MiB.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `memory` is not a whole number of `Mi` or `Gi`.
+    pub fn memory_mib(&self) -> Result<u64> {
+        Ok(match self.memory.strip_suffix("Gi") {
+            Some(number) => number.parse::<u64>()? * 1024,
+            None => self.memory.trim_end_matches("Mi").parse()?,
         })
     }
 

@@ -282,7 +282,7 @@ fn everything_at_once(_: &Fixture, loads: &mut [Load]) -> Result<()> {
             } else if let Some(hash) = status["pendingPlan"]["hash"].as_str() {
                 // An upgrade that passes its point of no return with a member starts only after an
                 // approval.
-                load.order("approve", &[hash])?;
+                load.approve_without_waiting(hash)?;
             }
         }
         Ok((killed_at.len() == loads.len()).then_some(()))

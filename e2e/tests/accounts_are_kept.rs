@@ -88,10 +88,14 @@ fn revoke(fixture: &Fixture, reader: &Database, read: &Grant) -> Result<()> {
     let client = reader.with_binding("revoked");
     client.start_client(&fixture.image("client")?)?;
     client.verify(21, 40)?;
-    let elsewhere = Grant {
-        name: "app".to_owned(),
-        ..read.clone()
-    };
+    let elsewhere = reader
+        .profile
+        .unrelated_grant
+        .clone()
+        .unwrap_or_else(|| Grant {
+            name: "app".to_owned(),
+            ..read.clone()
+        });
     fixture.kubectl.patch(
         "databaseaccount",
         "reader",

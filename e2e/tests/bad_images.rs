@@ -184,6 +184,7 @@ fn profile(class: &str) -> Profile {
         upgrade: None,
         shell: None,
         grants: None,
+        unrelated_grant: None,
         objects: vec![],
         capabilities: backlot_e2e::profile::Capabilities::default(),
         backup: None,

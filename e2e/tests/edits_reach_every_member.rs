@@ -26,7 +26,7 @@ fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<
             &profile,
             20,
         )?;
-        let mib = mib(&profile.memory)? + 64;
+        let mib = profile.memory_mib()? + 64;
         database.edit(&json!({
             "resources": {"limits": {"memory": format!("{mib}Mi")}},
             "storage": {"size": "768Mi"},
@@ -43,13 +43,6 @@ fn memory_and_storage_reach_every_member_and_a_wrong_size_harms_one() -> Result<
         database.delete()?;
     }
     fixture.clean_up()
-}
-
-fn mib(memory: &str) -> Result<u64> {
-    let number = memory
-        .strip_suffix("Mi")
-        .context("a type's memory is in Mi")?;
-    Ok(number.parse()?)
 }
 
 /// Checks the memory limit and the size of the first volume from inside the container.

@@ -182,12 +182,9 @@ fn failures(checker: &Checker, database: &Database) -> Result<()> {
 /// Raises the memory limit, and checks that the Database is not reported as healthy until every
 /// member has the new limit.
 fn rolling_change(checker: &Checker, database: &Database) -> Result<()> {
-    let (kubectl, memory) = (&database.kubectl, &database.profile.memory);
-    let mebibytes = match memory.strip_suffix("Gi") {
-        Some(number) => number.parse::<u32>()? * 1024,
-        None => memory.trim_end_matches("Mi").parse()?,
-    };
-    let memory = format!("{}Mi", mebibytes + 33);
+    let kubectl = &database.kubectl;
+    let mebibytes = database.profile.memory_mib()? + 33;
+    let memory = format!("{mebibytes}Mi");
     database.edit(&json!({"resources": {"limits": {"memory": memory}}}))?;
     let health = wait_for("the end of the change", LIMIT, || {
         Ok(Some(checker.health(&database.get()?)?).filter(|it| it != IN_PROGRESS))
@@ -198,7 +195,7 @@ fn rolling_change(checker: &Checker, database: &Database) -> Result<()> {
             .get("pod", &member)?
             .context("healthy without a pod")?;
         let limit = &pod["spec"]["containers"][0]["resources"]["limits"]["memory"];
-        let bytes = (u64::from(mebibytes + 33) << 20).to_string();
+        let bytes = (mebibytes << 20).to_string();
         ensure!(
             *limit == memory || *limit == bytes,
             "healthy while {member} has {limit}"

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use backlot_e2e::cluster::{Fixture, fixture, profiles};
 use backlot_e2e::database::{Database, LIMIT, now_milliseconds};
-use backlot_e2e::faults::{self, fill, restart_by, shell};
+use backlot_e2e::faults::{self, SUSPEND_ENGINE, fill, restart_by, shell};
 use backlot_e2e::kubectl::{Kubectl, wait_for};
 
 #[test]
@@ -89,7 +89,7 @@ const FAULTS: &[(&str, Fault)] = &[
 
 /// Suspends the engine to simulate unresponsive storage.
 fn hang(_: &Fixture, database: &Database, _: &Records<'_>) -> Result<()> {
-    restart_by(database, &victim(database)?, "kill -STOP $engine")
+    restart_by(database, &victim(database)?, SUSPEND_ENGINE)
 }
 
 fn kill(_: &Fixture, database: &Database, _: &Records<'_>) -> Result<()> {

@@ -6,7 +6,7 @@ use backlot_e2e::cluster::{fixture, profiles};
 use backlot_e2e::database::LIMIT;
 use backlot_e2e::kubectl::wait_for;
 use backlot_e2e::load::Load;
-use backlot_standard::changes::{PointOfNoReturn, release_line};
+use backlot_standard::changes::PointOfNoReturn;
 use serde_json::json;
 
 #[test]
@@ -38,6 +38,11 @@ fn upgrade_can_be_rolled_back_until_its_point_of_no_return() -> Result<()> {
             .upgrade
             .from(&format!("{old}.0"))
             .map(|range| range.point_of_no_return);
+        let [old, new] = &[
+            engine_version(&load, &class, "old", old)?,
+            engine_version(&load, &class, "new", new)?,
+        ];
+        ensure!(old != new, "both versions of the class are {old}");
         if point != Some(PointOfNoReturn::FirstMember) {
             load.during("upgrade started and rolled back", |it| {
                 roll_back(it, point, [old, new])
@@ -68,7 +73,25 @@ fn upgrade_can_be_rolled_back_until_its_point_of_no_return() -> Result<()> {
     Ok(())
 }
 
-/// Returns the release line of each ready member.
+/// Returns the full engine version of the class's version `name`, which must start with `prefix`.
+fn engine_version(load: &Load, class: &str, name: &str, prefix: &str) -> Result<String> {
+    let version = wait_for(&format!("the inspection of version {name}"), LIMIT, || {
+        let class = load
+            .database
+            .kubectl
+            .get("databaseclass", class)?
+            .unwrap_or_default();
+        let mut versions = class["status"]["versions"].as_array().into_iter().flatten();
+        let found = versions.find(|it| it["version"] == name);
+        Ok(found
+            .and_then(|it| it["engineVersion"].as_str())
+            .map(str::to_owned))
+    })?;
+    ensure!(version.starts_with(prefix), "{name} is version {version}");
+    Ok(version)
+}
+
+/// Returns the engine version of each ready member.
 fn versions(load: &Load) -> Result<Vec<String>> {
     let pods = load.list("pods")?;
     let ready = pods
@@ -76,7 +99,7 @@ fn versions(load: &Load) -> Result<Vec<String>> {
         .filter(|pod| pod["status"]["containerStatuses"][0]["ready"] == true);
     let versions =
         ready.filter_map(|pod| pod["metadata"]["labels"]["app.kubernetes.io/version"].as_str());
-    Ok(versions.map(|it| release_line(it).to_owned()).collect())
+    Ok(versions.map(str::to_owned).collect())
 }
 
 fn runs(load: &Load, version: &str) -> Result<()> {
@@ -90,10 +113,8 @@ fn roll_back(load: &Load, point: Option<PointOfNoReturn>, [old, new]: [&String; 
     database.edit(&json!({"version": "new"}))?;
     if point == Some(PointOfNoReturn::LastMember) {
         load.wait_for_reason(&["WaitingForApproval"])?;
-        let approval = json!({"metadata": {"annotations": {"backlot.dev/approved": database.get()?["status"]["pendingPlan"]["hash"]}}});
-        database
-            .kubectl
-            .patch("database", &database.name, &approval)?;
+        let hash = database.get()?["status"]["pendingPlan"]["hash"].take();
+        load.approve_without_waiting(hash.as_str().context("no plan is pending")?)?;
     }
     if point == Some(PointOfNoReturn::UpgradeStep) {
         load.wait_for_reason(&["WaitingForApproval"])?;

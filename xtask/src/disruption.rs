@@ -70,7 +70,7 @@ pub const NODE_LOSS: Disruption =
 /// Disruptions that can change the leader.
 pub const FAILOVERS: &[Disruption] = &[
     always("engine-kill", |it| it.signal(KILL_ENGINE)),
-    always("engine-hang", |it| it.signal("kill -STOP $engine")),
+    always("engine-hang", |it| it.signal(faults::SUSPEND_ENGINE)),
     always("container-kill", |it| it.signal("kill -9 -1")),
     always("agent-hang", |it| it.signal(STOP_RUNTIME)).only_if(Profile::agents_elect),
     always("pod-delete", |it| it.delete_pod(&["--wait=false"])),
