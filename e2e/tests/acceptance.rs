@@ -287,7 +287,12 @@ fn everything_at_once(_: &Fixture, loads: &mut [Load]) -> Result<()> {
         }
         Ok((killed_at.len() == loads.len()).then_some(()))
     })
-    .with_context(|| String::from_iter(loads.iter().map(|it| it.database.diagnostics())))?;
+    .with_context(|| {
+        loads
+            .iter()
+            .map(|it| it.database.diagnostics())
+            .collect::<String>()
+    })?;
     each(loads, |load| {
         load.approve_all()?;
         load.members = load.database.profile.grown;
