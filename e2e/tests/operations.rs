@@ -91,10 +91,16 @@ fn switch_over_to_failed_member(fixture: &Fixture, database: &Database) -> Resul
 /// restores service with the existing records.
 fn recover_quorum(_: &Fixture, database: &Database) -> Result<()> {
     let members = database.members()?;
-    ensure!(members.len() == 3, "this needs three members");
-    for member in &members[..2] {
-        database.lose_volume(member)?;
-    }
+    ensure!(
+        members == ["db-0", "db-1", "db-2"],
+        "the members are {members:?}"
+    );
+    // One command deletes both pods. A few seconds between the losses are enough for the operator to
+    // remove the first member, and the quorum then survives the second loss.
+    let lost = "backlot.dev/ordinal in (0,1)";
+    let kubectl = &database.kubectl;
+    kubectl.run(&["delete", "pvc", "-l", lost, "--wait=false"])?;
+    kubectl.run(&["delete", "pod", "-l", lost, "--grace-period=0", "--force"])?;
     database.order(
         "recover",
         &json!({"recoverQuorum": {"acceptDataLoss": true}}),
